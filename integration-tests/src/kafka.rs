@@ -102,6 +102,12 @@ impl Topics {
 
     /// Returns the keys and the values of the committed records of a topic. A tombstone has no value.
     pub async fn read_with_keys(&self, topic: &str) -> Vec<(Option<Vec<u8>>, Option<Value>)> {
+        let parse = |value: Vec<u8>| serde_json::from_slice::<Value>(&value).expect("JSON");
+        self.read_bytes(topic).await.into_iter().map(|(key, value)| (key, value.map(parse))).collect()
+    }
+
+    /// Like [`Topics::read_with_keys`], for values that need not be JSON.
+    pub async fn read_bytes(&self, topic: &str) -> Vec<(Option<Vec<u8>>, Option<Vec<u8>>)> {
         let topics = self.client.describe(&[topic]).await.expect("the topic");
         let partitions: Vec<_> = topics.iter().flat_map(Topic::partitions).collect();
         let mut ends = self.client.offsets(&partitions, OffsetAt::Latest).await.expect("its end");
@@ -111,8 +117,9 @@ impl Topics {
         let mut rows = Vec::new();
         while !ends.is_empty() {
             let batch = tokio::time::timeout(DEADLINE, reader.next()).await.expect("in time").expect("records");
-            let parse = |value| serde_json::from_slice::<Value>(value).expect("JSON");
-            rows.extend(batch.records().map(|record| (record.key.map(<[u8]>::to_vec), record.value.map(parse))));
+            rows.extend(
+                batch.records().map(|record| (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec))),
+            );
             if ends.get(&batch.partition).is_some_and(|end| batch.next_offset >= *end) {
                 ends.remove(&batch.partition);
             }

@@ -20,10 +20,21 @@ import { cataloguePage } from "./pages/snapshot/catalogue.js";
 import { snapshotPage } from "./pages/snapshot/page.js";
 import { sqlPage, stopStatement } from "./pages/sql/page.js";
 import { streamPage, streamsPage } from "./pages/streams.js";
+import { tablePage, tablesPage } from "./pages/tables.js";
 
-/** @type {{name: string, title: string, shortcut: string, page: (...path: string[]) => Child}[]} */
+/**
+ * `idSegments` is the number of path segments that identify a page of the section, and 1 by default.
+ * @type {{name: string, title: string, shortcut: string, idSegments?: number, page: (...path: string[]) => Child}[]}
+ */
 const SECTIONS = [
   { name: "jobs", title: "Overview", shortcut: "o", page: (id, tab) => (id ? jobPage(id, tab) : overviewPage()) },
+  {
+    name: "tables",
+    title: "Tables",
+    shortcut: "m",
+    idSegments: 2,
+    page: (namespace, name) => (name ? tablePage(namespace, name) : tablesPage()),
+  },
   { name: "snapshots", title: "Snapshots", shortcut: "s", page: (id) => (id ? snapshotPage(id) : cataloguePage()) },
   { name: "quotas", title: "Quotas", shortcut: "q", page: quotasPage },
   { name: "streams", title: "Streams", shortcut: "t", page: (name) => (name ? streamPage(name) : streamsPage()) },
@@ -34,14 +45,15 @@ function frame() {
   const identity = currentIdentity();
   if (!identity) return [loginPage()];
   const [name = "jobs", ...path] = currentPath();
-  const page = SECTIONS.find((section) => section.name === name)?.page ?? unknownPage;
+  const section = SECTIONS.find((candidate) => candidate.name === name);
+  const page = section?.page ?? unknownPage;
   const error = refreshError();
   return [
     h("button.skip", { onclick: focusPage }, "Skip to content"),
     topBar(name, identity.data),
     h(
       "main.stack",
-      { key: `${name}/${path[0]}`, tabindex: -1 },
+      { key: [name, ...path.slice(0, section?.idSegments ?? 1)].join("/"), tabindex: -1 },
       error && h("div", { role: "alert" }, notice("warn", `This page is out of date: ${error.message}. Retrying…`)),
       loaded(identity, () => page(...path)),
     ),

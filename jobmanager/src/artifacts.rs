@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use weir_coordination::metadata::{ArtifactChange, ArtifactKey, Command};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_types::Result;
 use weir_types::time::Millis;
 use weir_workers::{ArtifactPart, ArtifactStore};

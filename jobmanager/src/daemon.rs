@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use weir_net::child::SharedListener;
 use weir_net::{Listener, NodeName};
-use weir_replication::{Config as RaftConfig, Node, NodeId, Role, Status};
+use weir_raft_log::{Config as RaftConfig, Node, NodeId, Role, Status};
 use weir_service::http::Readiness;
 use weir_service::{Overrides, Program, ServiceArgs, Shutdown};
 use weir_store_client::StoreClient;

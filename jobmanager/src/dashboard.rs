@@ -66,6 +66,7 @@ const ASSETS: &[Asset] = assets![
     "pages/sql/tables.js",
     "pages/sql/tokens.js",
     "pages/streams.js",
+    "pages/tables.js",
     "styles/base.css",
     "styles/components.css",
     "styles/diagrams.css",

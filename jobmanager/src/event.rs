@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use weir_coordination::leader::{self, Draft, SessionId, Unprepared};
-use weir_coordination::metadata::{AccessChange, Command, Declare, NewJob, NewUpdate};
+use weir_coordination::metadata::{AccessChange, ChangeIndexes, Command, Declare, NewJob, NewUpdate};
 use weir_proto::pb::client::v1 as pb;
 use weir_state::manifest::Manifest;
 use weir_state::verify::Report;
@@ -16,6 +16,7 @@ use weir_types::ids::{JobId, RequestId, SnapshotId};
 use weir_types::input::ReplicationSlotId;
 
 use crate::access::AccessScope;
+use crate::changelogs::Changelogs;
 use crate::disconnect::Disconnect;
 use crate::inputs::slots::SlotReservation;
 use crate::snapshots::import::Examined;
@@ -85,6 +86,7 @@ pub(crate) enum RefusedRestore {
 #[derive(Debug)]
 pub(crate) enum Request {
     Status(Answer<pb::ClusterStatusReply>),
+    Refreshes(Answer<pb::ListRefreshesReply>),
     Submit(Box<pb::SubmitRequest>, AccessScope, Disconnect, Answer<pb::SubmitReply>),
     PlanRestore(Box<pb::SubmitRequest>, AccessScope, Disconnect, Answer<pb::PlanRestoreReply>),
     Jobs(pb::ListJobsRequest, Answer<pb::ListJobsReply>),
@@ -96,6 +98,7 @@ pub(crate) enum Request {
     Resume(Box<pb::ResumeJobRequest>, UpdateCaller, Answer<pb::SubmitReply>),
     Versions(pb::JobRequest, Answer<pb::ListJobVersionsReply>),
     Log(pb::JobRequest, Answer<pb::JobLog>),
+    Writers(pb::ListWritersRequest, Answer<pb::ListWritersReply>),
     ImportJobs(pb::ImportJobsRequest, Answer<pb::ImportJobsReply>),
     Trigger(pb::TriggerSnapshotRequest, Answer<pb::Snapshot>),
     Stop(pb::StopJobRequest, Answer<pb::Snapshot>),
@@ -122,8 +125,20 @@ pub(crate) enum Request {
     Policies(pb::ListPoliciesRequest, Answer<pb::ListPoliciesReply>),
     ReplicationSlots(pb::ListReplicationSlotsRequest, Answer<pb::ListReplicationSlotsReply>),
     Declare(Box<Declare>, Answer<()>),
+    ChangeIndexes(Box<ChangeIndexes>, Answer<()>),
     /// Drops the materialized tables of a job that has ended.
     DropTables(JobId, Answer<()>),
+    /// Suspends or resumes one table of a group.
+    SuspendTable {
+        job: JobId,
+        table_id: String,
+        is_suspended: bool,
+        to: Answer<()>,
+    },
+    /// Makes the next periodic checkpoint of a job due now.
+    HastenCheckpoint(JobId, Answer<()>),
+    /// Returns the leader's changelogs and write logs.
+    Changelogs(Answer<Changelogs>),
     Access(Box<AccessChange>, Answer<()>),
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;

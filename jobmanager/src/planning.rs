@@ -3,7 +3,10 @@
 //!
 //! Invariant: every problem that can be detected in advance is reported here, before the job starts.
 
+mod assumed_tables;
 mod captured_tables;
+pub(crate) mod following;
+pub(crate) mod inputs_digest;
 mod new_streams;
 pub(crate) mod replications;
 mod resumption;
@@ -11,6 +14,7 @@ pub(crate) mod resyncs;
 pub(crate) mod stored;
 pub(crate) mod updates;
 mod upsert_tables;
+pub(crate) mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,12 +25,13 @@ use weir_coordination::leader::{SlotProtector, Unprepared};
 use weir_coordination::metadata::NewJob;
 use weir_coordination::restore::{Into, Restoring};
 use weir_proto::pb::client::v1 as pb;
-use weir_replication::Node;
+use weir_proto::pb::client::v1::resume_job_request::Inheritance;
+use weir_raft_log::Node;
 use weir_sql::{FileSchemas, Joins, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
 use weir_types::ids::{JobId, RequestId};
-use weir_types::materialized::{self, MaterializedTable};
+use weir_types::materialized;
 use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
 use weir_types::restart::RestartStrategy;
@@ -47,10 +52,10 @@ use crate::snapshots::aliases::{self, UidAliases};
 use crate::snapshots::roots::Roots;
 use crate::snapshots::{fit, restore, undo_logs};
 use crate::tables::schemas::{FileSampler, INFERENCE_TIMEOUT};
-use crate::tables::{checks, identities, output, sources};
+use crate::tables::{checks, extents, identities, output, sources};
 
 /// The maximum size of a script.
-const SCRIPT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const SCRIPT_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of schemas that are inferred for one script.
 const INFERRED_TABLES_MAX: usize = 64;
 /// The number of leading characters of a query that form its job's name.
@@ -78,8 +83,9 @@ pub(crate) struct Planner {
     has_authentication: bool,
     /// The caller's access to Python and Java functions. Without it, a script cannot call them.
     functions: Option<Arc<FunctionAccess>>,
-    /// The materialized tables that have Flink's rules in the snapshot that the script restores.
-    restored_flink_tables: BTreeSet<String>,
+    /// The materialized tables that have earlier rules in the snapshot that the script restores.
+    restored_rules: BTreeMap<String, weir_sql::Rules>,
+    assumed_tables: assumed_tables::AssumedTables,
 }
 
 impl Planner {
@@ -96,7 +102,8 @@ impl Planner {
             checkpoint_root: config.snapshot_roots()?.0,
             has_authentication: config.security.is_on(),
             functions: None,
-            restored_flink_tables: BTreeSet::new(),
+            restored_rules: BTreeMap::new(),
+            assumed_tables: Default::default(),
         })
     }
 
@@ -198,9 +205,10 @@ impl Planner {
         let mut request = request.clone();
         request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
         let request = &request;
-        let restored_flink_tables = held.plan.as_deref().into_iter().flat_map(weir_sql::flink_tables).collect();
-        let planner = &Self { restored_flink_tables, ..self.clone() };
-        let keeps_dialects = !planner.restored_flink_tables.is_subset(&weir_sql::flink_tables(&fresh.1).collect());
+        let restored_rules = held.plan.as_deref().into_iter().flat_map(weir_sql::earlier_rules).collect();
+        let planner = &Self { restored_rules, ..self.clone() };
+        let fresh_rules: BTreeMap<_, _> = weir_sql::earlier_rules(&fresh.1).collect();
+        let keeps_dialects = planner.restored_rules.iter().any(|(table, rules)| fresh_rules.get(table) != Some(rules));
         if !uid_aliases.is_empty() || computes_windows || keeps_dialects {
             let sizes = fresh.1.options.table_rows();
             let mut planned = planner.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
@@ -293,16 +301,14 @@ impl Planner {
         let sql = request.sql.clone();
         let overrides = request.options.clone().into_iter().collect();
         let namespace = or_default(request.namespace.clone());
+        let mut earlier_rules = self.restored_rules.clone();
         let (catalogue, materialized_tables, functions) = self.node.read(|Machine(state)| {
             let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
-            let tables = jobs.flat_map(|job| MaterializedTable::all(&job.graph)).collect();
+            earlier_rules.extend(jobs.flat_map(|job| weir_sql::earlier_rules(&job.graph)));
+            let tables = self.assumed_tables.applied_to(state, &namespace);
             (state.declared.of(&namespace), tables, self.functions.as_ref().map(|access| access.resolver(state)))
         });
-        let mut flink_tables = self.restored_flink_tables.clone();
-        self.node.read(|Machine(state)| {
-            let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
-            flink_tables.extend(jobs.flat_map(|job| weir_sql::flink_tables(&job.graph)));
-        });
+        let writable_tables = self.node.read(|Machine(state)| state.writable_tables(&namespace));
         let job_name = request.options.get("pipeline.name").or(request.name.as_ref());
         let context = PlanContext {
             overrides,
@@ -311,7 +317,8 @@ impl Planner {
             job_name: request.name.clone().filter(|n| !n.is_empty()),
             catalogue,
             materialized_tables,
-            flink_tables,
+            writable_tables,
+            earlier_rules,
             changelog_prefix: self.node.read(|Machine(state)| changelogs::prefix(state, &namespace, job_name)),
             functions,
             session: request.session.clone().map(TryInto::try_into).transpose()?,
@@ -378,7 +385,7 @@ pub(crate) enum JobOrigin {
     Script,
     /// The request's script, which replaces that of an ended job. Unless the tolerance is [`Tolerance::FromNow`], the
     /// results must equal those of a run from the start.
-    ChangedJob(JobId, Tolerance),
+    ChangedJob(JobId, Tolerance, Inheritance),
     /// The stored plan of an ended job. Its stored script lacks secrets and command-line settings.
     UnchangedJob(JobId, Box<JobPlan>),
 }
@@ -387,7 +394,7 @@ impl JobOrigin {
     pub(crate) fn predecessor(&self) -> Option<&JobId> {
         match self {
             Self::Script => None,
-            Self::ChangedJob(job, _) | Self::UnchangedJob(job, _) => Some(job),
+            Self::ChangedJob(job, ..) | Self::UnchangedJob(job, _) => Some(job),
         }
     }
 }
@@ -408,9 +415,10 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let predecessor = origin.predecessor().cloned();
     let is_resumed = predecessor.is_some();
     let is_planned_anew = !matches!(origin, JobOrigin::UnchangedJob(..));
-    let must_be_exact = matches!(origin, JobOrigin::ChangedJob(_, tolerance) if tolerance != Tolerance::FromNow);
+    let must_be_exact = matches!(origin, JobOrigin::ChangedJob(_, tolerance, _) if tolerance != Tolerance::FromNow);
+    let removes_statements = matches!(origin, JobOrigin::ChangedJob(.., Inheritance::Remainder | Inheritance::Part));
     let is_from_now =
-        matches!(origin, JobOrigin::ChangedJob(_, Tolerance::FromNow)) && !request.allow_non_restored_state;
+        matches!(origin, JobOrigin::ChangedJob(_, Tolerance::FromNow, _)) && !request.allow_non_restored_state;
     let (id, mut planned, mut restoring) = match origin {
         JobOrigin::UnchangedJob(_, mut plan) => {
             reach.confine(&mut plan.graph).await?;
@@ -444,7 +452,8 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     if is_planned_anew && !is_plan_only {
         let old =
             predecessor.as_ref().and_then(|id| node.read(|Machine(state)| Some(state.jobs.get(id)?.graph.clone())));
-        Box::pin(replications::prepare(&mut graph, old.as_ref())).await?;
+        let snapshot = restoring.as_ref().map(|(_, held)| held);
+        planned.warnings.extend(Box::pin(replications::prepare(&mut graph, old.as_ref(), snapshot)).await?);
     }
     planner.prepare_changelogs(&request.namespace, &graph, predecessor.as_ref()).await?;
     Box::pin(identities::record(store, &mut graph)).await;
@@ -486,6 +495,9 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
             state.jobs.get(predecessor).into_iter().for_each(|old| resumption::repeat_start(old, &graph, &mut sources));
         }),
     }
+    if snapshot.is_none() {
+        extents::record_backlogs(store, &graph, &mut sources).await?;
+    }
     let mut restore = None;
     if let Some((restoring, held)) = restoring {
         let restoring = restore::identified(restoring, &held, node).await?;
@@ -507,6 +519,9 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
                 .extend(node.read(|Machine(state)| undo_logs::later_rows_warnings(state, snapshot, &graph)));
         }
         planned.warnings.extend(restore::output_warnings(store, &restoring, &held, &graph, node).await);
+        if let Some(old) = held.plan.as_ref().filter(|_| removes_statements) {
+            restoring.terms.removed_operators = resumption::removed_operators(old, &graph);
+        }
         let unfilled_sinks = held.unfilled_sinks.clone();
         let restored = restore::planned(store, &restoring, held, &graph, sources).await?;
         if must_be_exact {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use serde::Serialize;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tonic::Streaming;
@@ -21,9 +22,9 @@ use weir_proto::from_status;
 use weir_proto::pb::client::v1::ExecuteReply;
 use weir_proto::pb::serving::v1 as pb;
 use weir_proto::pb::serving::v1::query_server_client::QueryServerClient;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_service::log::LogConfig;
-use weir_serving::{CatalogChange, SETTINGS_VARIABLE, ServerSettings, ViewDeclaration};
+use weir_serving::{SETTINGS_VARIABLE, ServerSettings, ViewDeclaration};
 use weir_types::declared::ObjectKind;
 use weir_types::ids::JobId;
 use weir_types::materialized::{TableChangelog, TableJob};
@@ -99,6 +100,17 @@ impl QueryServer {
         let mut replies = self.client().await?.read_changelog(request).await.map_err(failed)?.into_inner();
         let first = replies.message().await.map_err(failed)?.ok_or_else(unavailable)?;
         Ok(ChangelogVersion { position: first.position, is_copy: first.is_copy, replies })
+    }
+
+    /// Returns the conditions of those tables that are not simply current.
+    pub(crate) async fn conditions(&self, request: pb::ConditionsRequest) -> Result<pb::TableConditions> {
+        Ok(self.client().await?.list_conditions(request).await.map_err(|status| query_error(&status))?.into_inner())
+    }
+
+    /// Waits until queries use the indexes that a table has at `log_index`.
+    pub(crate) async fn await_indexes(&self, namespace: &str, table: &str, log_index: u64) -> Result<()> {
+        let request = pb::IndexesRequest { namespace: namespace.to_owned(), table: table.to_owned(), log_index };
+        self.client().await?.await_indexes(request).await.map(drop).map_err(|status| query_error(&status))
     }
 
     async fn client(&self) -> Result<Client> {
@@ -197,40 +209,54 @@ impl Supervisor {
     }
 }
 
-/// Returns the changes of the tables and views after each batch of log entries, beginning with all of them.
+/// Returns the changes of the tables, views and indexes after each batch of log entries, beginning with all of them.
 fn changes(node: Node<Machine>) -> impl Stream<Item = pb::TableChanges> + Send {
     let mut announced = BTreeMap::<JobId, TableJob>::new();
     let mut announced_views = BTreeMap::new();
+    let mut announced_indexes = BTreeMap::new();
     tokio_stream::wrappers::WatchStream::new(node.applied()).map(move |log_index| {
-        let (current, views) = node.read(|Machine(state)| {
-            let jobs: BTreeMap<_, _> = state.table_jobs().map(|job| (job.id.clone(), state.table_job(job))).collect();
-            let views = views(state, &jobs);
-            (jobs, views)
+        let (current, views, indexes) = node.read(|Machine(state)| {
+            let jobs: BTreeMap<_, _> =
+                state.table_jobs().flat_map(|job| state.table_jobs_of(job)).map(|job| (job.id.clone(), job)).collect();
+            let views = views(state);
+            let of_namespace = |namespace: &String| (namespace.clone(), state.indexes_of(namespace).cloned().collect());
+            (jobs, views, state.indexes.keys().map(of_namespace).collect())
         });
         let changed = current.values().filter(|job| announced.get(&job.id) != Some(job));
-        let mut changes: Vec<_> = changed.cloned().map(CatalogChange::Job).collect();
-        for namespace in views.keys().chain(announced_views.keys().filter(|name| !views.contains_key(*name))) {
-            if views.get(namespace) != announced_views.get(namespace) {
-                changes
-                    .push(CatalogChange::Views(namespace.clone(), views.get(namespace).cloned().unwrap_or_default()));
-            }
-        }
-        let changed_jobs =
-            changes.iter().filter_map(|change| serde_json::to_vec(change).ok()).map(Into::into).collect();
+        let changed_jobs = changed.filter_map(|job| serde_json::to_vec(job).ok()).map(Into::into).collect();
         let removed_jobs = announced.keys().filter(|id| !current.contains_key(*id)).map(ToString::to_string).collect();
         announced = current;
-        announced_views = views;
-        pb::TableChanges { log_index, changed_jobs, removed_jobs }
+        pb::TableChanges {
+            log_index,
+            changed_jobs,
+            removed_jobs,
+            views: changed_lists(&mut announced_views, views),
+            indexes: changed_lists(&mut announced_indexes, indexes),
+        }
     })
 }
 
-/// Returns the views of each namespace that has materialized tables.
-fn views(state: &State, jobs: &BTreeMap<JobId, TableJob>) -> BTreeMap<String, Vec<ViewDeclaration>> {
-    let mut views: BTreeMap<_, _> = jobs.values().map(|job| (job.namespace.clone(), Vec::new())).collect();
+/// Replaces the `announced` list of each namespace, and returns the JSON of those that have changed.
+fn changed_lists<T: PartialEq + Serialize>(
+    announced: &mut BTreeMap<String, Vec<T>>,
+    current: BTreeMap<String, Vec<T>>,
+) -> BTreeMap<String, Bytes> {
+    let changed = current.keys().chain(announced.keys()).filter(|name| current.get(*name) != announced.get(*name));
+    let encode = |name: &String| {
+        let json = serde_json::to_vec(current.get(name).map_or(&[][..], Vec::as_slice)).ok()?;
+        Some((name.clone(), json.into()))
+    };
+    let lists = changed.filter_map(encode).collect();
+    *announced = current;
+    lists
+}
+
+/// Returns the views of each namespace that has any.
+fn views(state: &State) -> BTreeMap<String, Vec<ViewDeclaration>> {
+    let mut views: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for (namespace, record) in state.declared.iter().filter(|(_, record)| record.declaration.kind == ObjectKind::View) {
-        if let Some(views) = views.get_mut(namespace) {
-            views.push(ViewDeclaration { declaration: record.declaration.clone(), owner: record.owner.clone() });
-        }
+        let view = ViewDeclaration { declaration: record.declaration.clone(), owner: record.owner.clone() };
+        views.entry(namespace.to_owned()).or_default().push(view);
     }
     views
 }

@@ -116,6 +116,14 @@ def test_plain_json_is_appended_completely_or_not_at_all():
     ]
 
 
+def test_a_misconfigured_webhook_is_told_the_route_and_the_content_type():
+    for path, body, remedy in (
+        ("streams/hooks/in", "{}", "/api/v1/streams/hooks/in/json"),
+        ("streams/hooks/in/json", "payload=%7B%7D", "application/json"),
+    ):
+        assert remedy in http("POST", path, data=body).json()["error"]["hint"]
+
+
 def test_a_quota_applies_until_it_is_removed():
     admin.request("PATCH", "quotas/namespace:small", {"limits": {"running_jobs": 0}})
     with raises("QUOTA_EXCEEDED"):

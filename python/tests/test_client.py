@@ -247,3 +247,43 @@ def test_max_rows_keeps_the_first_rows_of_an_order():
 def test_the_named_index_of_a_data_frame_is_appended():
     totals = pd.DataFrame({"k": ["a", "a"], "n": [1, 2]}).groupby("k").sum()
     assert list(frame_rows(totals)) == [{"k": "a", "n": 3}]
+
+
+def test_materialized_tables_are_described_with_their_lineage_and_errors():
+    client = connect(new_token("ada", "developer:ledger"))
+    client.create_stream("ledger/sales")
+    for sql in (
+        "CREATE TABLE sales (customer STRING, n INT) WITH ('connector' = 'stream-store', 'stream' = 'ledger/sales')",
+        "CREATE MATERIALIZED TABLE totals AS SELECT customer, SUM(n) AS total FROM sales GROUP BY customer",
+        "CREATE MATERIALIZED TABLE shares AS SELECT customer, 100 / total AS part FROM totals",
+        "CREATE INDEX largest ON totals (total DESC)",
+    ):
+        client.execute(sql)
+    appended = client.append("ledger/sales", [{"customer": "ann", "n": 4}, {"customer": "ann", "n": 6}])
+    assert (appended, appended.position) == (2, "ledger/sales:0=2")
+    client.wait_for_append(appended)
+    assert client.query("SELECT total FROM totals").to_arrow().to_pylist() == [{"total": 10}]
+
+    shares, totals = client.materialized_tables()
+    assert (shares.name, totals.name, totals.namespace, totals.group) == ("shares", "totals", "ledger", "default")
+    assert (totals.job, totals.state, totals.freshness_ms, totals.may_read) == (shares.job, "RUNNING", 1000, True)
+    described = admin.describe_table(totals)
+    assert (described.owner, described.is_writable, described.key) == ("ada", False, ["customer"])
+    assert (described.columns, described.indexes) == ({"customer": "STRING", "total": "INT"}, {"largest": ["total"]})
+    assert [(item.kind, item.name) for item in described.inputs] == [("TABLE", "sales")]
+    assert [(item.kind, item.name) for item in described.dependants] == [("MATERIALIZED_TABLE", "shares")]
+    with raises("NOT_FOUND"):
+        client.describe_table("sales")
+
+    client.wait_for_append(client.append("ledger/sales", [{"customer": "bob", "n": 0}]).position)
+    wait_until(lambda: getattr(client.describe_table("shares").table.condition, "kind", None) == "ERROR")
+    message = client.describe_table("shares").table.condition.message
+    assert message.startswith("shares cannot be read, because 1 row has failed")
+    hidden = connect(new_token("vic", "viewer:ledger")).describe_table("shares").table
+    assert (hidden.may_read, hidden.condition) == (False, None)
+    for role in ("developer:bank", "reader:ledger/shares"):
+        token = new_token("ben", role, "viewer:empty")
+        for path in ("materialized-tables", "materialized-tables/totals"):
+            assert http("GET", f"{path}?namespace=ledger", token).status_code == 403
+    client.execute("DROP TABLE sales CASCADE")
+    assert client.materialized_tables() == []

@@ -1,5 +1,6 @@
 """Tests the client's handling of broken connections, against a scripted server."""
 
+import json
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -14,6 +15,7 @@ def scripted_server(*responses):
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"] or 0))
             received.append((self.path, self.headers["Idempotency-Key"]))
             self.wfile.write(responses[len(received) - 1])
 
@@ -37,3 +39,13 @@ def test_retries_use_the_same_idempotency_key():
 def test_a_stream_without_its_last_event_is_an_error():
     with scripted_server(b'HTTP/1.1 200 OK\r\n\r\n{"type":"heartbeat"}\n') as (client, _), raises("UNAVAILABLE"):
         list(client.read("a/b"))
+
+
+def test_the_position_of_an_append_covers_all_of_its_batches():
+    def reply(partition, offset):
+        body = {"records": 1, "partitions": [{"partition": partition, "offset": offset, "records": 1}]}
+        return b"HTTP/1.1 200 OK\r\n\r\n" + json.dumps(body).encode()
+
+    with scripted_server(reply(1, 4), reply(0, 7), reply(1, 9)) as (client, _):
+        appended = client.append("a/b", ["x" * 600_000] * 3)
+    assert (appended, appended.position) == (3, "a/b:0=8,1=10")

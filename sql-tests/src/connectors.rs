@@ -177,6 +177,14 @@ impl Source for Halting {
         }
         Ok(event)
     }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_dataflow::dead_letters::DeadLetter> {
+        self.inner.take_dead_letters()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
+    }
 }
 
 /// A sink that keeps rows in memory.
@@ -209,5 +217,9 @@ impl Sink for Keeping {
 
     async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
         Ok(None)
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
     }
 }

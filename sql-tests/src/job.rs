@@ -163,6 +163,7 @@ fn run_paced(script: &str, legs: &[Leg], seed: Option<u64>) -> Result<Output> {
 
 /// The snapshot that the next attempt starts from.
 struct Completed {
+    snapshot: SnapshotId,
     mark: CommitMark,
     directory: String,
     operators: Vec<OperatorSnapshot>,
@@ -246,7 +247,7 @@ impl Job {
     }
 
     async fn drive(&mut self, leg: &Leg, job: &mut LocalJob) -> Result<()> {
-        let mut base = None;
+        let mut base = self.completed.as_ref().map(|completed| completed.snapshot.clone());
         for records in &leg.checkpoints {
             self.reach(job, *records).await?;
             base = Some(self.snapshot(job, StopMode::Continue, base).await?);
@@ -329,7 +330,7 @@ impl Job {
             positions.sort_by(|one, other| one.split.cmp(&other.split));
         }
         let mark = CommitMark { writers: self.attempt.into(), barrier: self.barrier };
-        self.completed = Some(Completed { mark: mark.clone(), directory, operators });
+        self.completed = Some(Completed { snapshot: snapshot.clone(), mark: mark.clone(), directory, operators });
         self.resolve_output(Some(mark), None)?;
         job.tell(Control::Outcome { barrier: self.barrier, failure: None }).await;
         Ok(snapshot)

@@ -18,14 +18,14 @@ use weir_dataflow::ConnectorFactory;
 use weir_dataflow::dead_letters::RepetitionCheck;
 use weir_dataflow::element::Batch;
 use weir_dataflow::lookup::{Changes, LookupClient, LookupContext};
-use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_dataflow::sink::{IsConfined, Prepared, Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_net::{Dial, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::results::v1 as pb;
 use weir_proto::pb::results::v1::results_client::ResultsClient;
 use weir_types::connector::SinkStorage;
-use weir_types::graph::{SinkSpec, SourceSpec};
+use weir_types::graph::{JobGraph, SinkSpec, SourceSpec};
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
@@ -62,6 +62,10 @@ impl ConnectorFactory for WithResults {
 
     fn publishes_between_checkpoints(&self, sink: &SinkSpec) -> bool {
         self.others.publishes_between_checkpoints(sink)
+    }
+
+    fn confined_sink_errors(&self, graph: &JobGraph) -> Option<IsConfined> {
+        self.others.confined_sink_errors(graph)
     }
 
     fn lookup_client(&self, context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {
@@ -162,6 +166,10 @@ impl Sink for Results {
             Ok(delivered) => delivered.map(|()| None),
             Err(error) => Err(Error::internal("the delivery of a query's rows failed").with_detail(error.to_string())),
         }
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
     }
 }
 

@@ -109,12 +109,13 @@ fn graph(exchange: Exchange, parallelism: u32) -> JobGraph {
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
         ignores_update_before: false,
+        lineage: Default::default(),
     });
     JobGraph {
         name: "test".to_owned(),
         options: JobOptions { parallelism: Parallelism::new(parallelism).unwrap(), ..JobOptions::default() },
         operators: vec![operator(0, "Source(t)", source), operator(1, "Sink(out)", sink)],
-        edges: vec![Edge { from: OperatorId(0), output: Output::Main, to: OperatorId(1), input: 0, exchange }],
+        edges: vec![Edge { from: OperatorId(0), output: Output::Main, to: OperatorId(1), input: 0, exchange }].into(),
         expression_version: String::new(),
     }
 }

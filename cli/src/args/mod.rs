@@ -384,7 +384,7 @@ pub(crate) struct RunArgs {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct TestArgs {
-    /// SQL script
+    /// SQL script, or a directory whose scripts have cases
     pub script: PathBuf,
     /// Directories with TABLE.jsonl for each source and TABLE.expected.jsonl for sinks, or with such directories;
     /// default: clicks.test for clicks.sql

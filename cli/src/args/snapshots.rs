@@ -30,7 +30,7 @@ pub(crate) enum SnapshotsCommand {
     Show {
         #[command(flatten)]
         snapshot: SnapshotArgs,
-        /// Print only the SQL script of the snapshot's job
+        /// Print only the SQL script that the job had when it took the snapshot
         #[arg(long)]
         query: bool,
     },

@@ -5,12 +5,12 @@ use std::io::{BufRead, IsTerminal, Read, StdinLock};
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 use serde_json::{Value, json};
 use weir_access::tokens;
+use weir_api_json::access::{Identity, Token, token_state};
 use weir_proto::pb::access::v1 as pb;
 use weir_proto::pb::client::v1::ClusterStatusRequest;
 use weir_service::report;
 use weir_types::access::{AuditRecord, Secret};
 use weir_types::{Code, Error, Result};
-use weir_views::access::{Identity, Token, token_state};
 
 use crate::args::Global;
 use crate::args::access::{AuditArgs, TokenCommand};

@@ -1,12 +1,12 @@
 //! `weir cluster start|stop|status`.
 
 use serde_json::json;
+use weir_api_json::cluster::{Cluster, Member, postgres_url};
 use weir_proto::pb::client::v1::{
     AddMemberRequest, ClusterStatusReply, ClusterStatusRequest, ListMembersRequest, RemoveMemberRequest,
 };
 use weir_types::spelling::plural;
 use weir_types::{Error, Result};
-use weir_views::cluster::{Cluster, Member, postgres_url};
 
 use crate::args::{ClusterCommand, Global, MembersCommand};
 use crate::cluster::file::{ClusterFile, Process};

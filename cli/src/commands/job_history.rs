@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use serde_json::json;
+use weir_api_json::jobs::{JobImport, JobVersion};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::jobs::{JobImport, JobVersion};
 
 use crate::args::Global;
 use crate::commands::snapshots::absolute;

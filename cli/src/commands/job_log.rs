@@ -1,9 +1,9 @@
 //! `weir job log`: prints one line for each of a job's latest log events.
 
+use weir_api_json::jobs::JobLog;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::escape;
 use weir_types::{Error, Result};
-use weir_views::jobs::JobLog;
 
 use crate::args::Global;
 use crate::connect::{self, JobManager};

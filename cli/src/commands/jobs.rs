@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use serde_json::json;
+use weir_api_json::jobs::{Job, JobDetail};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
-use weir_views::jobs::{Job, JobDetail};
 
 use crate::args::{Global, JobCommand};
 use crate::commands::{job_history, show};
@@ -77,6 +77,8 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
         connect::ask(global, request, |mut jobmanager, request| async move { jobmanager.cancel_job(request).await })
             .await?;
     let Some(mut summary) = detail.summary else { return Ok(()) };
+    // The reply for a table of a group has the table's name and state, and the other facts of the job.
+    let is_table = summary.state() == pb::JobState::Cancelled && summary.ended_at_ms == 0;
     // The request is accepted before the job has ended.
     loop {
         match tokio::time::timeout(SINKS_WAIT, follow_to_end(global, &mut summary)).await {
@@ -89,6 +91,12 @@ pub(crate) async fn cancel(global: &Global, job: String, namespace: &NamespaceAr
     report_output(&summary)?;
     if global.json {
         return output::print_view(&Job::from(&summary));
+    }
+    if is_table {
+        return output::print(&format!(
+            "Materialized table {} is dropped. Job {} runs on.\n",
+            summary.name, summary.id
+        ));
     }
     output::print(&format!("Job {} ({}): {}\n", summary.id, summary.name, show::job_state(&summary)))?;
     let request = pb::ListSnapshotsRequest { job: Some(summary.id), ..pb::ListSnapshotsRequest::default() };

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::json;
+use weir_api_json::quotas::Policy;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::Result;
-use weir_views::quotas::Policy;
 
 use crate::args::Global;
 use crate::args::policy::{PolicyCommand, SetArgs};

@@ -3,12 +3,12 @@
 use std::io::IsTerminal;
 
 use serde_json::json;
+use weir_api_json::quotas::{Quota, QuotaUpdate, dimensions, limits, used};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::Result;
 use weir_types::quota::{QuotaDimension, QuotaLevel, QuotaLimits};
 use weir_types::spelling::{agreeing, plural};
-use weir_views::quotas::{Quota, QuotaUpdate, dimensions, limits, used};
 
 use crate::args::Global;
 use crate::args::quota::{QuotaCommand, SetArgs};

@@ -1,8 +1,8 @@
 //! `weir rescale`: changes the parallelism of a running job.
 
+use weir_api_json::jobs::{Job, Rescaling};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::jobs::{Job, Rescaling};
 
 use crate::args::Global;
 use crate::commands::{run, show};

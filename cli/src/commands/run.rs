@@ -6,12 +6,12 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tonic::Streaming;
+use weir_api_json::jobs::{Job, SubmittedJob, source_warnings};
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::restore::RestorePlan;
 use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
-use weir_views::jobs::{Job, SubmittedJob, source_warnings};
 
 use crate::args::{Global, PlanArgs, RunArgs};
 use crate::artifacts::Uploader;

@@ -105,6 +105,16 @@ fn health_text(job: &pb::JobDetail) -> String {
     text
 }
 
+/// Shortens a default name that lists many tables, because it would widen every row. A name that a user has chosen stays whole.
+fn listed_name(name: &str) -> String {
+    const TABLES_MAX: usize = 5;
+    let parts: Vec<&str> = name.split(", ").collect();
+    if parts.len() <= TABLES_MAX + 1 || !name.starts_with("insert-into ") {
+        return name.to_owned();
+    }
+    format!("{} and {} more", parts[..TABLES_MAX].join(", "), parts.len() - TABLES_MAX)
+}
+
 /// Formats jobs as a table.
 pub(crate) fn jobs_table(jobs: &[pb::JobSummary]) -> String {
     let now = time::now_ms();
@@ -112,7 +122,7 @@ pub(crate) fn jobs_table(jobs: &[pb::JobSummary]) -> String {
         let until = if job.ended_at_ms == 0 { now } else { job.ended_at_ms };
         vec![
             job.id.clone(),
-            job.name.clone(),
+            listed_name(&job.name),
             standing(job),
             parallelism(job),
             job.attempt.to_string(),
@@ -337,6 +347,14 @@ fn spill_text(chains: &[pb::Chain]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_long_default_name_is_shortened() {
+        assert_eq!(listed_name("insert-into a, b, c, d, e, f, g"), "insert-into a, b, c, d, e and 2 more");
+        for name in ["insert-into a, b, c, d, e, f", "a, b, c, d, e, f, g"] {
+            assert_eq!(listed_name(name), name);
+        }
+    }
 
     #[test]
     fn silent_partitions_are_listed_before_lagging_ones() {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use weir_api_json::jobs::{Job, SubmittedJob};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
-use weir_views::jobs::{Job, SubmittedJob};
 
 use crate::args::Global;
 use crate::args::resume::ResumeArgs;
@@ -54,7 +54,6 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> Result<()> {
     }
     let once = Once::new(args.request_id);
     let request = pb::ResumeJobRequest {
-        skips_quotas: false,
         request_id: once.id.clone(),
         job: args.job,
         namespace,
@@ -62,9 +61,8 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> Result<()> {
         options,
         allow_non_restored_state: args.allow_non_restored_state,
         from_now: args.from_now,
-        resync: None,
         plan_only: args.plan,
-        owner: String::new(),
+        ..pb::ResumeJobRequest::default()
     };
     let resume = |mut jobmanager: JobManager, request| async move { jobmanager.resume_job(request).await };
     let job = connect::ask_once(global, &once, request, resume).await?;
@@ -75,8 +73,13 @@ pub(crate) async fn resume(global: &Global, args: ResumeArgs) -> Result<()> {
         output::print(&format!("The resume of job {} ({}) would be accepted.\n", job.job_id, job.name))?;
     } else {
         output::warn(&job.warnings);
-        let snapshot = jobs::describe(global, &job.job_id).await?.summary.unwrap_or_default().restored_from;
-        let start = if snapshot.is_empty() { "empty state" } else { &snapshot };
+        let pb::JobSummary { name, restored_from, .. } =
+            jobs::describe(global, &job.job_id).await?.summary.unwrap_or_default();
+        // The reply names the tables of a group if their job was still running.
+        if name != job.name {
+            return output::print(&format!("Job {} ({name}) refreshes {} again\n", job.job_id, job.name));
+        }
+        let start = if restored_from.is_empty() { "empty state" } else { &restored_from };
         output::print(&format!("Job {} ({}) resumes from {start}\n", job.job_id, job.name))?;
     }
     if args.detached || args.plan { Ok(()) } else { await_start(global, &job.job_id).await }

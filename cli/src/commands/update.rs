@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use weir_api_json::jobs::JobUpdate;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
-use weir_views::jobs::JobUpdate;
 
 use crate::args::Global;
 use crate::args::update::UpdateArgs;

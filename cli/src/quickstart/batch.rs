@@ -83,6 +83,7 @@ pub(crate) async fn compute(graph: &JobGraph, input: &[String], late: &[String])
             ) => {
                 return Err(unsupported("the script has updating results"));
             }
+            (OperatorSpec::Conversion(_), Some(_)) => return Err(unsupported("the script converts a changelog")),
             (OperatorSpec::Pattern(_), Some(_)) => return Err(unsupported("the script uses MATCH_RECOGNIZE")),
             (OperatorSpec::Call(_), Some(_)) => return Err(unsupported("the script calls user-defined functions")),
             (OperatorSpec::Join(_), Some(_)) => return Err(unsupported("the script has a join")),

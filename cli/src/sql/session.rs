@@ -106,7 +106,7 @@ impl Session {
             options: self.options.clone(),
             owner: self.owner.clone(),
             namespace: self.namespace.clone(),
-            target_query: None,
+            ..Default::default()
         }
     }
 
@@ -161,11 +161,13 @@ impl Session {
                 }
                 Some(Event::Job(job)) => {
                     report::say(&format!("Job {} ({}) submitted\n", job.job_id, job.name));
-                    inserting = Some(job.job_id);
+                    // The job of a materialized table never finishes.
+                    inserting = (!job.is_endless).then_some(job.job_id);
                     output::warn(&job.warnings);
                     warned = job.warnings;
                 }
                 Some(Event::Rows(rows)) => {
+                    output::warn(&rows.warnings);
                     let batch = Batch::decode(rows)?;
                     if !shown.as_mut().map_or(Ok(true), |shown| shown.add(&batch))? {
                         // Dropping the call cancels the query.

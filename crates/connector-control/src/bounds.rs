@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use weir_connector_kinds::jdbc::certificate_files;
+use weir_connector_kinds::{http, jdbc};
 pub use weir_durable::bounds::Bounds;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
@@ -17,7 +17,8 @@ pub fn paths(table: &ConnectorSpec) -> impl Iterator<Item = &Path> {
         let is_path = PATH_KEYS.iter().any(|end| key.ends_with(end));
         (is_url || is_path).then(|| Path::new(value.strip_prefix("file://").unwrap_or(value)))
     });
-    named.chain(certificate_files(table).into_iter().flatten().map(Path::new))
+    let certificates = jdbc::certificate_files(table).into_iter().flatten().chain(http::certificate_files(table));
+    named.chain(certificates.map(Path::new))
 }
 
 /// Checks that all paths of a table are under its permitted roots.
@@ -34,7 +35,7 @@ mod tests {
     use std::path::PathBuf;
 
     use weir_connector_kinds::{ALL, kafka};
-    use weir_durable::bounds::ROOTS;
+    use weir_types::connector::settings;
 
     use super::*;
 
@@ -58,11 +59,11 @@ mod tests {
     #[test]
     fn scripts_cannot_set_options_reserved_for_the_jobmanager() {
         for key in [
-            ROOTS,
-            weir_storage::IDENTITY_OPTION,
-            weir_net::outbound::HOSTS_OPTION,
-            crate::secrets::NAMESPACE,
-            crate::secrets::DIRECTORY,
+            settings::ROOTS.key(),
+            settings::CLOUD_IDENTITY.key(),
+            settings::HOSTS.key(),
+            settings::SECRETS_NAMESPACE.key(),
+            settings::SECRETS_DIRECTORY.key(),
         ] {
             assert!(ALL.iter().all(|kind| kind.descriptor().option(key).is_none()), "{key}");
         }

@@ -65,8 +65,8 @@ pub trait TableIdentifier: Send + Sync {
 /// Compares a declared table with the external one when a job is submitted. An error that is not retryable rejects the job.
 #[async_trait]
 pub trait TableChecker: Send + Sync {
-    /// Checks the table of a scan or a lookup join.
-    async fn check_read(&self, scan: &SourceSpec) -> Result<()>;
+    /// Checks the table of a scan or a lookup join. It may return a warning.
+    async fn check_read(&self, scan: &SourceSpec) -> Result<Option<String>>;
 
     /// Checks the table of a sink whose rows have `schema`. It may return a warning.
     async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>>;

@@ -11,9 +11,11 @@ pub mod inference;
 pub mod object_lines;
 pub mod overwrites;
 pub mod replication;
+pub mod schema_registry;
 pub mod secrets;
 
 pub mod filesystem;
+mod http;
 pub mod jdbc;
 mod kafka;
 pub mod mysql_cdc;
@@ -48,6 +50,10 @@ pub use self::handle::Handle;
 /// The connectors that work with an external system.
 const CONNECTORS: &[(ConnectorKind, Registration)] = &[
     (kinds::filesystem::KIND, filesystem::REGISTRATION),
+    (kinds::http::LOOKUP, http::REGISTRATION),
+    (kinds::http::REST_LOOKUP, http::REGISTRATION),
+    (kinds::http::ASYNC_SINK, http::REGISTRATION),
+    (kinds::http::SINK, http::REGISTRATION),
     (kinds::jdbc::KIND, jdbc::REGISTRATION),
     (kinds::kafka::KIND, kafka::REGISTRATION),
     (kinds::kafka::UPSERT_KIND, kafka::REGISTRATION),

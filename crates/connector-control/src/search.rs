@@ -21,7 +21,7 @@ struct HostChecker;
 
 #[async_trait]
 impl TableChecker for HostChecker {
-    async fn check_read(&self, _scan: &SourceSpec) -> Result<()> {
+    async fn check_read(&self, _scan: &SourceSpec) -> Result<Option<String>> {
         Err(Error::invalid("a search index cannot be read"))
     }
 

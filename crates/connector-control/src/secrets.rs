@@ -8,14 +8,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use weir_types::connector::SECRET;
+use weir_types::connector::settings::{SECRETS_DIRECTORY, SECRETS_NAMESPACE};
 use weir_types::graph::ConnectorSpec;
 use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
-
-/// The internal option with the namespace of a table's secrets. Scripts cannot set it.
-pub const NAMESPACE: &str = "$namespace";
-/// The same for their directory.
-pub const DIRECTORY: &str = "$secrets";
 
 /// Returns a copy of the table with its secret references resolved. The result must not be displayed, stored or sent.
 ///
@@ -33,8 +29,8 @@ pub fn resolved(table: &ConnectorSpec) -> Result<ConnectorSpec> {
 /// subdirectory per namespace.
 pub fn place(table: &mut ConnectorSpec, namespace: &str, directory: Option<&str>) {
     if named(table).any(|(_, place)| !place.contains(':')) {
-        table.options.insert(NAMESPACE.to_owned(), namespace.to_owned());
-        table.options.extend(directory.map(|directory| (DIRECTORY.to_owned(), directory.to_owned())));
+        table.set(&SECRETS_NAMESPACE, &namespace.to_owned());
+        directory.into_iter().for_each(|directory| table.set(&SECRETS_DIRECTORY, &directory.to_owned()));
     }
 }
 
@@ -45,7 +41,7 @@ pub fn anywhere(table: &ConnectorSpec) -> Option<&str> {
 
 /// Returns the key and reference of each option that refers to a secret.
 fn named(table: &ConnectorSpec) -> impl Iterator<Item = (&str, &str)> {
-    let is_secret = |key: &str| table.kind.descriptor().option(key).is_some_and(|option| option.secret);
+    let is_secret = |key: &str| table.kind.descriptor().option(key).is_some_and(|option| option.accepts_reference);
     let named = table.options.iter().filter_map(|(key, value)| Some((key.as_str(), value.strip_prefix(SECRET)?)));
     named.filter(move |(key, _)| is_secret(key))
 }
@@ -61,8 +57,8 @@ fn read(table: &ConnectorSpec, key: &str, place: &str) -> Result<String> {
         Some(("env", name)) => std::env::var(name).map_err(|_| missing(format!("this process has no variable {name}"))),
         Some(("file", path)) => text_of(Path::new(path)).map_err(|error| missing(format!("{path}: {error}"))),
         None if is_name(place) => {
-            let namespace = or_default(table.text(NAMESPACE).unwrap_or_default().to_owned());
-            let file = table.text(DIRECTORY).map(|directory| Path::new(directory).join(&namespace).join(place));
+            let namespace = or_default(table.setting(&SECRETS_NAMESPACE).unwrap_or_default());
+            let file = table.text_setting(&SECRETS_DIRECTORY).map(|directory| Path::new(directory).join(&namespace).join(place));
             let mut lacks = String::new();
             if let Some(file) = file {
                 match text_of(&file) {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use regex::RegexBuilder;
 use weir_types::connector::KEY_FIELDS;
+use weir_types::connector::settings::SOURCE_KEY;
 use weir_types::error::Facts;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::snapshot::{OffsetContext, SplitPosition};
 use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
 
-pub use crate::formats::PRIMARY_KEY;
 use crate::unlogged::TableAudit;
 
 /// The name of a table's only split.
@@ -36,7 +36,7 @@ pub fn out_of_sync(error: Error) -> Error {
 
 /// Returns the names of a scanned table's declared `PRIMARY KEY` columns.
 pub fn declared_key(table: &ConnectorSpec) -> Vec<&str> {
-    let names = table.text(PRIMARY_KEY).or(table.text(KEY_FIELDS));
+    let names = table.text_setting(&SOURCE_KEY).or(table.text(KEY_FIELDS));
     names.map(|names| names.split(';').collect()).unwrap_or_default()
 }
 
@@ -52,7 +52,7 @@ pub fn needs_only_old_keys(table: &ConnectorSpec) -> bool {
 pub fn without_changelog_mode(table: &ConnectorSpec) -> ConnectorSpec {
     let mut common = table.clone();
     common.options.retain(|key, _| ![CHANGELOG_MODE, KEY_FIELDS].contains(&key.as_str()));
-    common.options.insert(PRIMARY_KEY.to_owned(), declared_key(table).join(";"));
+    common.set(&SOURCE_KEY, &declared_key(table).join(";"));
     common
 }
 

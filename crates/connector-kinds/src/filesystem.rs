@@ -11,14 +11,14 @@ use weir_types::connector::{
 };
 use weir_types::graph::ConnectorSpec;
 use weir_types::location::{Location, is_object_url};
-use weir_types::output::{OVERWRITE, OutputTarget};
+use weir_types::output::OutputTarget;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use crate::file_selection;
 use crate::formats::{
-    AVRO_CONFLUENT, AVRO_FILES, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, JSON_MULTI_LINE, MAXWELL, NAMES, OGG,
-    PARQUET, PROTOBUF, RAW, UPSERTS,
+    AVRO_CONFLUENT, AVRO_FILES, AVRO_REGISTRY, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, JSON_MULTI_LINE,
+    JSON_REGISTRY, MAXWELL, NAMES, OGG, PARQUET, PROTO_REGISTRY, PROTOBUF, RAW, UPSERTS,
 };
 use crate::rolling_policy;
 
@@ -34,6 +34,8 @@ const MONITOR_INTERVAL: &str = "source.monitor-interval";
 /// The option for the time after which a monitored file that has not changed is complete.
 pub const QUIET_PERIOD: &str = "source.quiet-period";
 const QUIET_PERIOD_DEFAULT_MS: u64 = 10_000;
+/// The option that makes a new file continue an equal one that has just been deleted, without any other sign of a move.
+pub const MOVES_BY_COPYING: &str = "source.moves-by-copying";
 
 /// The option for the size of the ranges into which a large CSV or JSON file is divided.
 const SPLIT_SIZE: &str = "source.split-size";
@@ -67,6 +69,9 @@ static FILES: Descriptor = Descriptor {
         &RAW,
         &AVRO_FILES,
         &AVRO_CONFLUENT,
+        &AVRO_REGISTRY,
+        &JSON_REGISTRY,
+        &PROTO_REGISTRY,
         &PROTOBUF,
         &DEBEZIUM,
         &DEBEZIUM_AVRO,
@@ -100,6 +105,12 @@ const OPTIONS: &[OptionSpec] = &[
         QUIET_PERIOD,
         OptionKind::Duration,
         "source: how long a monitored file that may be incomplete must stay unchanged; default 10 s",
+    )
+    .affects(Operation),
+    OptionSpec::optional(
+        MOVES_BY_COPYING,
+        OptionKind::Boolean,
+        "source: whether a monitored file that equals one just deleted has been moved, as by cp and rm, or is a new upload",
     )
     .affects(Operation),
     file_selection::PATH_PATTERN_OPTION,
@@ -317,7 +328,7 @@ pub fn location(path: &str) -> Result<Location> {
 
 /// Returns the internal option with the value that `INSERT OVERWRITE … PARTITION` gives a column. NULL is empty.
 pub fn static_partition_option(column: &str) -> String {
-    format!("{OVERWRITE}.{column}")
+    format!("{}.{column}", weir_types::connector::settings::OVERWRITE.key())
 }
 
 /// Returns the name of the file that marks a partition as complete, if the table has a commit policy.
@@ -496,7 +507,7 @@ pub fn text_split_bytes(table: &ConnectorSpec) -> Option<u64> {
     if !matches!(table.text("format"), Some("csv" | "json")) || monitor_interval(table).is_some() {
         return None;
     }
-    if table.boolean(JSON_MULTI_LINE, false).ok()? {
+    if table.boolean(JSON_MULTI_LINE, false).ok()? || table.integer(crate::formats::CSV_SKIP_LINES, 0).ok()? > 0 {
         return None;
     }
     table.size(SPLIT_SIZE, PART_BYTES).ok().filter(|bytes| *bytes > 0)

@@ -5,11 +5,14 @@
 
 mod avro;
 mod changes;
+mod registry;
 
 pub use avro::*;
 pub use changes::*;
+pub use registry::*;
 pub mod row_filter;
 
+use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::connector::{CHANGELOG_MODE, DEBEZIUM_JSON, Format, OptionEffect, OptionKind, OptionSpec, UPSERT};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
@@ -32,6 +35,10 @@ pub const CSV_NULL_MARKERS: &str = "csv.null-markers";
 pub const CSV_DECIMAL_SEPARATOR: &str = "csv.decimal-separator";
 /// The option for the character set of CSV records.
 pub const CSV_CHARSET: &str = "csv.charset";
+/// The option for the number of lines, such as a title, that precede the header and the records of each CSV file.
+pub const CSV_SKIP_LINES: &str = "csv.skip-lines";
+/// The option that tolerates records of the format `raw` which are not valid for the column.
+pub const RAW_IGNORE_ERRORS: &str = "raw.ignore-parse-errors";
 /// The option that rejects JSON values which would lose information, and fields that the table lacks.
 pub const JSON_STRICT: &str = "json.strict";
 /// The option that rejects Parquet values which their column would round.
@@ -40,14 +47,32 @@ pub const PARQUET_STRICT: &str = "parquet.strict";
 pub const AVRO_STRICT: &str = "avro.strict";
 /// The option for files in which line breaks do not separate the JSON objects.
 pub const JSON_MULTI_LINE: &str = "json.multi-line";
-/// The internal option in which the planner lists all columns of a strict JSON table, including those that the query
-/// does not read. It is a JSON object with a member for each column, whose value lists the fields of a ROW likewise,
+/// The internal option in which the planner lists all columns of a strict JSON table or of one with a schema registry,
+/// including those that the query does not read. It is a JSON object with a member for each column, whose value lists the fields of a ROW likewise,
 /// or is `false` if the column is not stored in the records.
-pub const DECLARED_FIELDS: &str = "$declared-fields";
+pub const DECLARED_FIELDS: Setting<String> = Setting::text(SettingName::DeclaredFields);
 
 /// Returns whether a table sets [`CSV_STRICT`] or its counterpart for another format.
 pub fn is_strict(table: &ConnectorSpec) -> bool {
     [CSV_STRICT, JSON_STRICT, PARQUET_STRICT, AVRO_STRICT].iter().any(|key| table.boolean(key, false) == Ok(true))
+}
+
+/// Returns whether changing an option from `old` to `new` only makes a source accept records that were malformed, so that every
+/// other record gives the same row. `key` may have a prefix such as `value.`.
+pub fn only_accepts_more(key: &str, old: Option<&str>, new: Option<&str>) -> bool {
+    let is = |value: Option<&str>, word: &str| value.is_some_and(|value| value.eq_ignore_ascii_case(word));
+    match key.trim_start_matches("key.").trim_start_matches("value.") {
+        CSV_NULL_MARKERS => {
+            let is_kept = |marker| new.is_some_and(|markers| markers.split(';').any(|other| other == marker));
+            old.is_none_or(|markers| markers.split(';').all(is_kept))
+        }
+        CSV_DATE_ORDER | JSON_DATE_ORDER => old.is_none_or(|order| order == "YMD" && new.is_some()),
+        // A decimal comma would turn `1.500` into another number.
+        CSV_DECIMAL_SEPARATOR => old.is_none() && is(new, "."),
+        "csv.allow-trailing-comma" => is(old, "false"),
+        "json.fail-on-missing-field" => is(old, "true"),
+        other => other.ends_with("ignore-parse-errors") && !is(old, "true") && is(new, "true"),
+    }
 }
 
 const ON_ERROR: &str =
@@ -221,6 +246,11 @@ pub static CSV: Format = Format {
                 "the first line of a file is a header; default false",
             ),
             OptionSpec::optional(
+                CSV_SKIP_LINES,
+                OptionKind::Integer,
+                "file source: the number of lines, such as a title, before the header and the records of each file; default 0",
+            ),
+            OptionSpec::optional(
                 "csv.null-literal",
                 OptionKind::Text,
                 "the string that represents NULL; by default an empty field is NULL, except in a STRING column",
@@ -302,6 +332,11 @@ pub static RAW: Format = Format {
                 "raw.line-delimiter",
                 OptionKind::Text,
                 "a string that separates the rows in a record, and is written after each row; default none",
+            ),
+            OptionSpec::optional(
+                RAW_IGNORE_ERRORS,
+                OptionKind::Boolean,
+                "source: replace invalid bytes in a string with U+FFFD, and read other invalid values as NULL; default false",
             ),
         ],
     )
@@ -403,8 +438,22 @@ pub(crate) const UPSERTS: OptionSpec = OptionSpec::optional(
 );
 
 /// All record-based formats.
-pub const ALL: &[&Format] =
-    &[&JSON, &CSV, &RAW, &AVRO, &AVRO_CONFLUENT, &PROTOBUF, &DEBEZIUM, &DEBEZIUM_AVRO, &CANAL, &MAXWELL, &OGG];
+pub const ALL: &[&Format] = &[
+    &JSON,
+    &CSV,
+    &RAW,
+    &AVRO,
+    &AVRO_CONFLUENT,
+    &AVRO_REGISTRY,
+    &JSON_REGISTRY,
+    &PROTO_REGISTRY,
+    &PROTOBUF,
+    &DEBEZIUM,
+    &DEBEZIUM_AVRO,
+    &CANAL,
+    &MAXWELL,
+    &OGG,
+];
 
 /// The names of the record-based formats and of `parquet`, which is available only for files.
 pub(crate) const NAMES: &[&str] = &[
@@ -413,6 +462,9 @@ pub(crate) const NAMES: &[&str] = &[
     "raw",
     "avro",
     "avro-confluent",
+    "avro-registry",
+    "json-registry",
+    "proto-registry",
     "protobuf",
     DEBEZIUM_JSON,
     "debezium-avro-confluent",
@@ -438,7 +490,7 @@ mod tests {
     fn every_format_is_known_by_its_name_and_has_its_options_on_the_page() {
         assert_eq!(ALL.iter().chain([&&PARQUET]).map(|format| format.name).collect::<Vec<_>>(), NAMES);
         let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/connectors");
-        let pages = ["formats.md", "avro.md", "change-formats.md"];
+        let pages = ["formats.md", "avro.md", "change-formats.md", "schema-registry.md"];
         let page = pages.map(|page| fs::read_to_string(docs.join(page)).unwrap()).concat();
         for format in ALL.iter().chain([&&AVRO_FILES, &&PARQUET]) {
             assert!(page.contains(&format!("`{}`", format.name)), "{}", format.name);

@@ -20,6 +20,7 @@ pub mod client;
 pub mod datagen;
 pub mod faker;
 pub mod filesystem;
+pub mod http;
 pub mod jdbc;
 pub mod kafka;
 pub mod materialized;
@@ -53,6 +54,10 @@ pub const ALL: &[ConnectorKind] = &[
     search::ELASTICSEARCH_8,
     search::OPENSEARCH,
     search::OPENSEARCH_2,
+    http::LOOKUP,
+    http::REST_LOOKUP,
+    http::ASYNC_SINK,
+    http::SINK,
     nexmark::KIND,
     datagen::KIND,
     faker::KIND,
@@ -187,7 +192,11 @@ mod tests {
         let read = |path: &Path| fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let overview = read(&here.join("../../docs/connectors/README.md"));
         for kind in nameable() {
-            let name = if search::KINDS.contains(&kind) { "elasticsearch" } else { kind.as_str() };
+            let name = match kind {
+                kind if search::KINDS.contains(&kind) => "elasticsearch",
+                kind if http::KINDS.contains(&kind) => "http",
+                kind => kind.as_str(),
+            };
             let page = read(&here.join(format!("../../docs/connectors/{name}.md")));
             for option in kind.descriptor().options {
                 assert!(page.contains(option.key), "{kind}: {}", option.key);

@@ -5,7 +5,9 @@
 //!
 //! Invariant: the definition contains no credentials. Their values are only in the tables of the graph.
 
-use std::collections::BTreeMap;
+mod planned;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use regex::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
@@ -13,6 +15,7 @@ use weir_types::connector::ConnectorKind;
 use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
 use weir_types::{Code, Error, Result};
 
+pub use self::planned::{ColumnHistory, PlannedTypes, is_fault_of_table, parks_tables};
 use crate::jdbc::{Dialect, TableName};
 use crate::{REPLICATION_SOURCES, REPLICATION_TARGETS, kafka};
 
@@ -20,6 +23,10 @@ use crate::{REPLICATION_SOURCES, REPLICATION_TARGETS, kafka};
 pub const BEHAVIOR: &str = "schema.change.behavior";
 /// The option of the source with a pattern of the tables that are not replicated.
 pub const EXCLUDED: &str = "tables.exclude";
+/// The option of the source with a pattern of the columns that are not replicated.
+pub const EXCLUDED_COLUMNS: &str = "columns.exclude";
+/// The option of the source that decides what happens to the rows that a target had before the job.
+pub const EXISTING_ROWS: &str = "target.existing-rows";
 /// The option with the name of a table, or the pattern of a source's tables.
 pub const TABLE_NAME: &str = "table-name";
 /// The greatest number of tables in one job.
@@ -27,9 +34,6 @@ pub const TABLES_MAX: usize = 1000;
 
 /// The key of the definition in a job's options, and of the [`Discovery`] in the planner's request for the tables.
 const KEY: &str = "$replication";
-
-/// The internal option of a source with its [`PlannedTypes`].
-const SOURCE_TYPES: &str = "$source-types";
 
 /// The response to a change of a replicated table. The names are those of Flink CDC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +67,41 @@ impl SchemaChangeBehavior {
     /// Returns whether the target loses what the source has lost.
     pub fn drops(self) -> bool {
         matches!(self, Self::Evolve | Self::TryEvolve)
+    }
+}
+
+/// The treatment of the rows that a target had before its first copy, and that the source lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExistingRows {
+    /// They are deleted if Weir has created all targets for these tables. Otherwise, the job reports them.
+    #[default]
+    Auto,
+    /// They are deleted.
+    Delete,
+    /// They belong to another writer.
+    Keep,
+}
+
+impl ExistingRows {
+    /// Returns the value of [`EXISTING_ROWS`].
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Auto => "auto",
+            Self::Delete => "delete",
+            Self::Keep => "keep",
+        }
+    }
+
+    /// Parses the value of [`EXISTING_ROWS`].
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for an unknown value.
+    pub fn parse(value: &str) -> Result<Self> {
+        serde_json::from_value(value.to_lowercase().into()).map_err(|_| {
+            Error::invalid(format!("option '{EXISTING_ROWS}' cannot be '{value}'"))
+                .with_hint("Its values are auto, delete and keep.")
+        })
     }
 }
 
@@ -138,6 +177,12 @@ pub struct Discovery {
     pub tables: String,
     /// The pattern of the tables to leave out, with or without their schemas.
     pub excluded: Option<String>,
+    /// The pattern of the columns to leave out, with or without their tables and schemas.
+    #[serde(default)]
+    pub excluded_columns: Option<String>,
+    /// The pattern of the only columns to replicate, in the same form.
+    #[serde(default)]
+    pub included_columns: Option<String>,
     /// The system for which the types are chosen.
     pub target: TargetKind,
 }
@@ -168,6 +213,21 @@ impl Discovery {
             schemas.is_match(schema) && tables.is_match(table) && !excluded.as_ref().is_some_and(is_excluded)
         })
     }
+
+    /// Returns a test of whether a column of a table is replicated.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if a pattern is not a regular expression.
+    pub fn column_filter(&self) -> Result<impl Fn(&ReplicatedTable, &str) -> bool + use<>> {
+        let excluded = self.excluded_columns.as_deref().map(whole_name).transpose()?;
+        let included = self.included_columns.as_deref().map(whole_name).transpose()?;
+        Ok(move |table: &ReplicatedTable, column: &str| {
+            let names =
+                [column.to_owned(), format!("{}.{column}", table.name), format!("{}.{column}", table.qualified_name())];
+            let matches = |pattern: &Regex| names.iter().any(|name| pattern.is_match(name));
+            included.as_ref().is_none_or(matches) && !excluded.as_ref().is_some_and(matches)
+        })
+    }
 }
 
 fn whole_name(pattern: &str) -> Result<Regex> {
@@ -178,18 +238,60 @@ fn whole_name(pattern: &str) -> Result<Regex> {
 }
 
 /// A table of the source, as a job reads and writes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicatedTable {
     /// The PostgreSQL schema or the MySQL database.
     pub schema: String,
     /// The unqualified name.
     pub name: String,
-    /// The columns of the primary key.
+    /// The columns of the primary key, or of the unique index that takes its place.
     pub key: Vec<String>,
     /// The columns, in the table's order.
     pub columns: Vec<ReplicatedColumn>,
     /// A checksum of the table's entries in the catalog, or nothing if the job does not have all of its columns.
     pub checksum: String,
+    /// The ids of the table and its columns, if the source has any.
+    #[serde(default)]
+    pub ids: Option<CatalogIds>,
+    /// The other columns of the source's table. A plan of release 0.2.0 does not know them.
+    #[serde(default)]
+    pub omitted: Option<BTreeSet<String>>,
+    /// The state of the table's files, if the source reveals it.
+    #[serde(default)]
+    pub storage: Option<TableStorage>,
+    /// The changes of the columns that the job has followed without a copy.
+    #[serde(default)]
+    pub history: ColumnHistory,
+    /// The type of each column that is not built in, if the target is of the same kind and may have it too.
+    #[serde(default)]
+    pub user_types: BTreeMap<String, UserType>,
+}
+
+/// The facts that show whether `ALTER TABLE` has changed the values of existing rows.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableStorage {
+    /// A value that changes when the table or a partition is rewritten.
+    pub files: String,
+    /// The columns that were added with a value for the existing rows, and without a rewrite.
+    pub filled_columns: BTreeSet<String>,
+}
+
+/// An enum, a domain, a composite type or the type of an extension, or an array of one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserType {
+    /// The type in the database's syntax.
+    pub name: String,
+    /// The labels in their order, if the values are those of an enum.
+    pub labels: Vec<String>,
+}
+
+/// The numbers by which a source knows a table and its columns. A rename keeps them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogIds {
+    /// The id of the table.
+    pub table: u32,
+    /// The id of each column within the table.
+    pub columns: BTreeMap<String, u32>,
 }
 
 /// A column of a [`ReplicatedTable`].
@@ -216,6 +318,26 @@ impl ReplicatedTable {
         self.columns.iter().find(|column| column.name == name)
     }
 
+    /// Returns whether `later` is known to be the same table, whatever its name.
+    pub fn has_become(&self, later: &Self) -> bool {
+        self.ids.as_ref().zip(later.ids.as_ref()).is_some_and(|(own, other)| own.table == other.table)
+    }
+
+    /// Returns the column of `later` that is known to be the column `name` of this table.
+    pub fn successor<'t>(&self, name: &str, later: &'t Self) -> Option<&'t ReplicatedColumn> {
+        let id = self.ids.as_ref().filter(|_| self.has_become(later))?.columns.get(name)?;
+        let (later_name, _) = later.ids.as_ref()?.columns.iter().find(|(_, other)| *other == id)?;
+        later.column(later_name)
+    }
+
+    /// Returns the old and the new name of each column that has been renamed in `later`. It omits the names that another
+    /// column has had or has now, in any letter case, because the users of a target expect them to stay.
+    pub fn renamed_columns<'t>(&'t self, later: &'t Self) -> Vec<(&'t str, &'t str)> {
+        let lacks = |table: &Self, name: &str| table.columns.iter().all(|it| !it.name.eq_ignore_ascii_case(name));
+        let names = |old: &'t ReplicatedColumn| Some((&*old.name, &*self.successor(&old.name, later)?.name));
+        self.columns.iter().filter_map(names).filter(|(old, new)| lacks(later, old) && lacks(self, new)).collect()
+    }
+
     /// Returns the options that make a source read only this table.
     ///
     /// # Errors
@@ -228,33 +350,6 @@ impl ReplicatedTable {
     }
 }
 
-/// The types that the columns of a table had when its job was planned. The target may be too narrow for any others.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlannedTypes {
-    /// The PostgreSQL schema or the MySQL database.
-    pub schema: String,
-    /// The unqualified name of the table.
-    pub name: String,
-    /// The columns of the primary key.
-    pub key: Vec<String>,
-    /// The type of each column.
-    pub columns: BTreeMap<String, String>,
-}
-
-impl PlannedTypes {
-    /// Stores the types of a table in the options of its source.
-    pub fn store(table: &ReplicatedTable, source: &mut ConnectorSpec) {
-        let columns = table.columns.iter().map(|column| (column.name.clone(), column.source_type.clone())).collect();
-        let types = Self { schema: table.schema.clone(), name: table.name.clone(), key: table.key.clone(), columns };
-        source.options.insert(SOURCE_TYPES.to_owned(), serde_json::json!(types).to_string());
-    }
-
-    /// Returns the types of a source that belongs to a replication.
-    pub fn of(source: &ConnectorSpec) -> Option<Self> {
-        serde_json::from_str(source.text(SOURCE_TYPES)?).ok()
-    }
-}
-
 /// A table or a column of a target that the job has written, and no longer writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetiredObject {
@@ -264,12 +359,23 @@ pub struct RetiredObject {
     pub column: Option<String>,
     /// The object's identity in the target's catalog, if it may be dropped. Another object with its name is kept.
     pub droppable: Option<String>,
+    /// The table as the job has written it, if the source has only renamed the object or a column of its key.
+    #[serde(default)]
+    pub renamed: Option<ReplicatedTable>,
 }
 
 impl RetiredObject {
     /// Returns whether this is the given table, or the given column of it.
     pub fn is(&self, target: &str, column: Option<&str>) -> bool {
         self.target == target && self.column.as_deref() == column
+    }
+
+    /// Returns whether the object was retired for a rename, and `table` has it again.
+    pub fn is_renamed_in(&self, table: &ReplicatedTable) -> bool {
+        self.renamed.as_ref().is_some_and(|old| match &self.column {
+            Some(column) => old.successor(column, table).is_some(),
+            None => old.has_become(table),
+        })
     }
 }
 
@@ -292,6 +398,15 @@ pub struct Replication {
     pub tables: Vec<ReplicatedTable>,
     /// The only objects that Weir may drop or rename.
     pub retired: Vec<RetiredObject>,
+    /// The treatment of the rows of the `prefilled` targets.
+    #[serde(default)]
+    pub existing_rows: ExistingRows,
+    /// The qualified names of the tables whose targets had rows before their first copy, and have not been pruned since.
+    #[serde(default)]
+    pub prefilled: Vec<String>,
+    /// The tables that a failure has removed from the job, as it has last written them.
+    #[serde(default)]
+    pub parked: Vec<ReplicatedTable>,
 }
 
 impl Replication {
@@ -385,20 +500,28 @@ mod tests {
         let table = |(schema, name): &(&str, &str)| ReplicatedTable {
             schema: (*schema).to_owned(),
             name: (*name).to_owned(),
-            key: Vec::new(),
-            columns: Vec::new(),
-            checksum: String::new(),
+            ..ReplicatedTable::default()
         };
         let excluded = Some(r"tmp_.*|sales\.log".to_owned());
         Replication {
             database: String::new(),
-            discovery: Discovery { schemas: "public|sales".to_owned(), tables: ".*".to_owned(), excluded, target },
+            discovery: Discovery {
+                schemas: "public|sales".to_owned(),
+                tables: ".*".to_owned(),
+                excluded,
+                excluded_columns: Some(r"secret|t\.card".to_owned()),
+                included_columns: None,
+                target,
+            },
             behavior: SchemaChangeBehavior::default(),
             target_pattern: pattern.to_owned(),
             source_keys: Vec::new(),
             target_keys: Vec::new(),
             tables: tables.iter().map(table).collect(),
             retired: Vec::new(),
+            existing_rows: ExistingRows::default(),
+            prefilled: Vec::new(),
+            parked: Vec::new(),
         }
     }
 
@@ -421,6 +544,17 @@ mod tests {
         assert_eq!(
             [Dialect::Postgres, Dialect::MySql].map(|source| spellings.check_names(source).is_ok()),
             [true, false]
+        );
+    }
+
+    #[test]
+    fn a_column_is_excluded_by_its_name_with_or_without_its_table() {
+        let plan = replication(TargetKind::Topics, "", &[("public", "t"), ("public", "u")]);
+        let is_replicated = plan.discovery.column_filter().unwrap();
+        let columns = [(0, "secret"), (1, "secret"), (0, "card"), (1, "card"), (0, "secrets")];
+        assert_eq!(
+            columns.map(|(table, name)| is_replicated(&plan.tables[table], name)),
+            [false, false, false, true, true]
         );
     }
 

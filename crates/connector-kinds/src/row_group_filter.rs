@@ -2,10 +2,11 @@
 //! conditions, and passes them in an internal table option. The rows that are read are still filtered.
 
 use serde::{Deserialize, Serialize};
+use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::graph::ConnectorSpec;
 
 /// The option that holds the filter. Table definitions cannot set it.
-pub const ROW_GROUP_FILTER: &str = "$row-groups";
+pub const ROW_GROUP_FILTER: Setting<String> = Setting::text(SettingName::RowGroups);
 
 /// A value in the representation of its column's type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,7 +41,7 @@ pub fn store(ranges: &[ColumnRange], table: &mut ConnectorSpec) {
         .map(|range| format!("{}:{}:{}", range.column, encode(&range.lower), encode(&range.upper)))
         .collect();
     if !encoded.is_empty() {
-        table.options.insert(ROW_GROUP_FILTER.to_owned(), encoded.join(" "));
+        table.set(&ROW_GROUP_FILTER, &encoded.join(" "));
     }
 }
 
@@ -61,5 +62,5 @@ pub fn load(table: &ConnectorSpec) -> Vec<ColumnRange> {
             upper: decode(parts.next()?),
         })
     };
-    table.text(ROW_GROUP_FILTER).unwrap_or_default().split(' ').filter_map(range).collect()
+    table.text_setting(&ROW_GROUP_FILTER).unwrap_or_default().split(' ').filter_map(range).collect()
 }

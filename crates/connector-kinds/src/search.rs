@@ -4,6 +4,7 @@ use arrow_schema::{DataType, Field};
 use weir_types::changelog::Takes;
 use weir_types::connector::OptionEffect::{Address, Key, Location, Operation};
 use weir_types::connector::OptionKind::{Boolean, Choice, Duration, Integer, Size, Text};
+use weir_types::connector::settings::UPSERT_KEY;
 use weir_types::connector::{
     Connector, ConnectorKind, Dataset, Declared, Descriptor, OptionSpec, Refusal, TableIdentity,
 };
@@ -11,7 +12,6 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
 use crate::formats::JSON;
-use crate::jdbc::HAS_KEY;
 
 /// The `elasticsearch-6` connector.
 pub const ELASTICSEARCH_6: ConnectorKind = ConnectorKind::new(&SearchConnector(&descriptor("elasticsearch-6")));
@@ -25,9 +25,6 @@ pub const OPENSEARCH: ConnectorKind = ConnectorKind::new(&SearchConnector(&descr
 pub const OPENSEARCH_2: ConnectorKind = ConnectorKind::new(&SearchConnector(&descriptor("opensearch-2")));
 /// All of these connectors.
 pub const KINDS: [ConnectorKind; 5] = [ELASTICSEARCH_6, ELASTICSEARCH_7, ELASTICSEARCH_8, OPENSEARCH, OPENSEARCH_2];
-
-/// The internal option in which the planner passes the session's time zone, for index names.
-pub const TIME_ZONE: &str = "$time-zone";
 
 const NO_EFFECT: &str = "accepted for compatibility with Flink; it has no effect";
 
@@ -95,7 +92,7 @@ const fn descriptor(name: &'static str) -> Descriptor {
         sink: true,
         formats: const { &[&JSON] },
         upsert_hint: Some("Declare a PRIMARY KEY for the table, and do not use the current time in its index name."),
-        time_zone_option: Some(TIME_ZONE),
+        needs_time_zone: true,
         ..Descriptor::new(name, OPTIONS, &["index"])
     }
 }
@@ -114,7 +111,7 @@ impl Connector for SearchConnector {
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {
-        let Some(key) = table.text(HAS_KEY) else { return Takes::Inserts };
+        let Some(key) = table.text_setting(&UPSERT_KEY) else { return Takes::Inserts };
         let parts = index_parts(table).unwrap_or_default();
         let is_key = |name: &str| key.split(", ").any(|column| column == name);
         if parts.iter().any(|part| matches!(part, IndexPart::Now(_))) {
@@ -129,7 +126,7 @@ impl Connector for SearchConnector {
     }
 
     fn writes_upserts(&self, table: &ConnectorSpec) -> bool {
-        table.text(HAS_KEY).is_some()
+        table.has(&UPSERT_KEY)
     }
 
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {
@@ -153,7 +150,7 @@ impl Connector for SearchConnector {
             ));
         }
         if !table.primary_key.is_empty() {
-            table.connector.options.insert(HAS_KEY.to_owned(), table.primary_key.join(", "));
+            table.connector.set(&UPSERT_KEY, &table.primary_key.join(", "));
         }
         Ok(())
     }

@@ -1,13 +1,14 @@
 //! Decides whether a record that a rebuild cannot decode was malformed for the old version of the job too.
 
 use futures::FutureExt;
+use weir_connector_kinds::kafka::{KEY_SCHEMA_ID, VALUE_SCHEMA_ID};
 use weir_database_client::is_misfit_of;
 use weir_dataflow::dead_letters::{DeadLetter, RepetitionCheck};
 use weir_types::Error;
 use weir_types::connector::OptionEffect;
 use weir_types::graph::SourceSpec;
 
-use crate::format::rows::Decoder;
+use crate::format::rows::{Decoder, SchemaHeaders};
 
 /// The decoders of one scan.
 pub(crate) struct RecordDecoders {
@@ -21,10 +22,15 @@ impl RecordDecoders {
         let key = letter.log_record.as_ref().and_then(|record| record.key.as_deref());
         let parts = [letter.bytes.as_deref().zip(Some(&mut self.values)), key.zip(self.keys.as_mut())];
         let mut errors = Vec::new();
-        for (bytes, decoder) in parts.into_iter().flatten() {
+        for (part, header) in parts.into_iter().zip([VALUE_SCHEMA_ID, KEY_SCHEMA_ID]) {
+            let Some((bytes, decoder)) = part else { continue };
+            let mut all_headers = letter.log_record.iter().flat_map(|record| &record.headers);
+            let header = [all_headers.find(|(name, _)| *name == header).and_then(|(_, value)| value.as_deref())];
+            let headers = SchemaHeaders(&header);
             // A source's task loop cannot wait here for a schema registry.
-            if matches!(decoder.prepare(&[bytes]).now_or_never(), Some(Ok(())))
-                && let Ok(decoded) = decoder.decode(&[bytes], |_| letter.position.clone().unwrap_or_default())
+            if matches!(decoder.prepare_with(&[bytes], headers).now_or_never(), Some(Ok(())))
+                && let Ok(decoded) =
+                    decoder.decode_with(&[bytes], headers, |_| letter.position.clone().unwrap_or_default())
             {
                 errors.extend(decoded.bad_records.letters.into_iter().map(|(_, letter)| letter.error));
             }

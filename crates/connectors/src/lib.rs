@@ -17,6 +17,7 @@ pub mod file_records;
 mod filesystem;
 mod format;
 mod former_decoding;
+mod http;
 mod jdbc;
 mod kafka;
 mod lookup;
@@ -36,6 +37,7 @@ mod stream_store;
 #[cfg(test)]
 mod testing;
 mod thread;
+mod unfit_rows;
 mod writer;
 
 use async_trait::async_trait;
@@ -45,10 +47,10 @@ use weir_connector_kinds as kinds;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::dead_letters::RepetitionCheck;
 use weir_dataflow::lookup::{Changes, LookupClient, LookupContext};
-use weir_dataflow::sink::{Sink, SinkContext};
+use weir_dataflow::sink::{IsConfined, Sink, SinkContext};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_types::connector::ConnectorKind;
-use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
+use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, SourceSpec};
 use weir_types::{Code, Error, Result};
 
 use self::former_decoding::RecordDecoders;
@@ -66,6 +68,10 @@ const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::search::ELASTICSEARCH_8, &search::Search),
     (kinds::search::OPENSEARCH, &search::Search),
     (kinds::search::OPENSEARCH_2, &search::Search),
+    (kinds::http::LOOKUP, &http::HttpLookups),
+    (kinds::http::REST_LOOKUP, &http::HttpLookups),
+    (kinds::http::ASYNC_SINK, &http::HttpSinks),
+    (kinds::http::SINK, &http::HttpSinks),
     (kinds::jdbc::KIND, &jdbc::Jdbc),
     (kinds::nexmark::KIND, &nexmark::Nexmark),
     (kinds::datagen::KIND, &datagen::Datagen),
@@ -169,6 +175,12 @@ impl ConnectorFactory for Connectors {
     fn publishes_between_checkpoints(&self, sink: &SinkSpec) -> bool {
         let table = &sink.connector;
         !matches!(table.kind.output(table), Ok(Some(_)))
+    }
+
+    fn confined_sink_errors(&self, graph: &JobGraph) -> Option<IsConfined> {
+        let is_confined: IsConfined =
+            |error| kinds::replication::is_fault_of_table(error) || weir_database_client::is_lock_timeout(error);
+        kinds::replication::parks_tables(graph).then_some(is_confined)
     }
 
     fn lookup_client(&self, mut context: LookupContext) -> Result<Option<Box<dyn LookupClient>>> {

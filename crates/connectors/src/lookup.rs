@@ -1,6 +1,10 @@
 //! Reads the tables of lookup joins.
 //!
-//! Each join reads and decodes its table on a dedicated thread, so that this work does not block row processing.
+//! Each join reads and decodes its table on a dedicated thread, so that this work does not block row processing. The
+//! connectors that are queried by key share [`matcher`] instead.
+
+mod cache;
+pub(crate) mod matcher;
 
 use tokio::sync::mpsc;
 use weir_dataflow::ConnectorFactory;

@@ -160,6 +160,7 @@ fn failed(error: ArrowError) -> Error {
 }
 
 #[async_trait(?Send)]
+#[deny(clippy::missing_trait_methods, reason = "a wrapper must pass every call on")]
 impl Sink for DropNullRows {
     fn write(&mut self, batch: &Batch) -> Result<()> {
         self.reject(batch)?;
@@ -171,6 +172,15 @@ impl Sink for DropNullRows {
 
     async fn ready(&mut self) -> Result<()> {
         self.sink.ready().await
+    }
+
+    fn correct(&mut self, corrections: &Batch) -> Result<()> {
+        self.reject(corrections)?;
+        self.complete(corrections)?.map_or(Ok(()), |complete| self.sink.correct(&complete))
+    }
+
+    fn end_replay(&mut self) -> Result<()> {
+        self.sink.end_replay()
     }
 
     fn pending_rows(&self) -> Option<PendingRows> {
@@ -233,6 +243,10 @@ mod tests {
 
         async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
             Ok(None)
+        }
+
+        fn flush(&mut self) -> Result<()> {
+            Ok(())
         }
     }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_dataflow::read_schedule::ReadSchedule;
+use weir_types::connector::settings::REPLAY;
+use weir_types::graph::ConnectorSpec;
 use weir_types::snapshot::SplitPosition;
 
 /// The progress of one split.
@@ -75,6 +77,11 @@ impl<S> Splits<S> {
         };
         Step::Make(index, limit)
     }
+}
+
+/// Returns the limit on the rate of a source whose table has `rate`. A replay has none, because it must catch up.
+pub(crate) fn emit_rate(table: &ConnectorSpec, rate: u64) -> Option<u64> {
+    (!table.has(&REPLAY)).then_some(rate)
 }
 
 /// Returns the milliseconds between the first row and row `number`, at `rate` rows per second.

@@ -131,6 +131,7 @@ impl Table {
                 metadata: self.metadata.clone(),
                 primary_key: self.primary_key.clone(),
                 ignores_update_before: false,
+                lineage: Default::default(),
             },
             schema: Arc::clone(&self.schema),
             io: tokio::runtime::Handle::current(),

@@ -63,6 +63,12 @@ pub(crate) trait Output: Send + 'static {
     async fn on_due(&mut self) -> Result<()> {
         Ok(())
     }
+
+    /// Continues the requests in flight while there is nothing to write, and returns only if one fails. It must be
+    /// cancel-safe.
+    async fn run_until_failure(&mut self) -> Error {
+        std::future::pending().await
+    }
 }
 
 /// An output that sends nothing while its lease has expired.
@@ -102,6 +108,10 @@ impl<O: Output> Output for Leased<O> {
     async fn on_due(&mut self) -> Result<()> {
         self.0.acquire().await;
         self.1.on_due().await
+    }
+
+    async fn run_until_failure(&mut self) -> Error {
+        self.1.run_until_failure().await
     }
 }
 
@@ -295,21 +305,21 @@ async fn drive<P>(
     shared.room.notify_one();
     let mut uncommitted = Uncommitted::default();
     loop {
-        let command = match output.due() {
-            None => queue.recv().await,
-            Some(due) => match tokio::time::timeout_at(due, queue.recv()).await {
-                Ok(command) => command,
-                Err(_) => {
-                    output.on_due().await?;
-                    continue;
-                }
-            },
+        let due = output.due();
+        let command = tokio::select! {
+            biased;
+            command = queue.recv() => command,
+            error = output.run_until_failure() => return Err(error),
+            () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
+                output.on_due().await?;
+                continue;
+            }
         };
         let Some(command) = command else { return Ok(()) };
         match command {
             Command::Write { piece, bytes } => {
                 output.write(piece).await?;
-                // The timeout above never expires while commands are queued.
+                // The timer above never expires while commands are queued.
                 if output.due().is_some_and(|due| due <= Instant::now()) {
                     output.on_due().await?;
                 }

@@ -1,9 +1,12 @@
 //! The columns, types and keys of a table, as its database reports them.
 
-use arrow::datatypes::{DataType, Field, TimeUnit};
+use arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use weir_types::{Error, Result};
 
 use crate::{Dialect, TableName};
+
+/// The scale that is proposed for a PostgreSQL `numeric` without one.
+const UNCONSTRAINED_SCALE: u32 = 18;
 
 /// A table or view in a database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +19,8 @@ pub struct TableDescription {
     pub primary_key: Vec<String>,
     /// The unique keys on which an upsert can detect a conflict, including the primary key.
     pub unique_keys: Vec<Vec<String>>,
+    /// The columns by which a copy of the table finds the rows that the log changes, or none if there are no such columns.
+    pub replication_key: Vec<String>,
     /// The number of rows according to the database's statistics.
     pub estimated_rows: Option<u64>,
     /// Whether this is a view, whose keys and defaults are unknown.
@@ -99,6 +104,11 @@ impl TableDescription {
                 .with_hint(format!("Its columns are {}.", names.join(", ")))
         })
     }
+
+    /// Returns the [warnings](ColumnDescription::rounding_warning) about the declared columns that this table has.
+    pub fn rounding_warnings<'f>(&self, declared: impl IntoIterator<Item = &'f FieldRef>) -> Vec<String> {
+        declared.into_iter().filter_map(|field| self.column(field.name()).ok()?.rounding_warning(field)).collect()
+    }
 }
 
 impl ColumnDescription {
@@ -137,6 +147,20 @@ impl ColumnDescription {
         } else {
             name
         }
+    }
+
+    /// Returns a warning if reading the column with the declared type can round its numbers.
+    pub fn rounding_warning(&self, declared: &Field) -> Option<String> {
+        let remedy = match &self.value_type {
+            ValueType::Decimal(None) => format!("{}, or as STRING if it needs more digits", self.sql_type()),
+            _ => self.sql_type(),
+        };
+        let name = declared.name();
+        let type_name = &self.type_name;
+        let rounding = self.value_type.rounding(declared.data_type())?;
+        Some(format!(
+            "column {name} is {type_name} in the database, but its declared type {rounding}; declare it as {remedy}"
+        ))
     }
 
     pub(crate) fn mismatch(&self, declared: &Field) -> Error {
@@ -187,6 +211,26 @@ impl ValueType {
         }
     }
 
+    /// Describes how the declared type rounds numbers of this type, if it keeps fewer digits than [`Self::sql_type`].
+    fn rounding(&self, declared: &DataType) -> Option<String> {
+        let scale = match (self, declared) {
+            (_, DataType::List(item)) => return self.rounding(item.data_type()),
+            (Self::Array(element), _) => return element.rounding(declared),
+            (Self::Double | Self::Decimal(_), DataType::Float32) => {
+                return Some("keeps only about 7 digits".to_owned());
+            }
+            (Self::Decimal(Some((_, scale))), _) => *scale,
+            (Self::Decimal(None) | Self::Float | Self::Double, _) => UNCONSTRAINED_SCALE,
+            _ => return None,
+        };
+        match *declared {
+            DataType::Decimal128(_, kept) if i64::from(kept) >= i64::from(scale) => None,
+            DataType::Decimal128(_, 0) => Some("rounds its values to integers".to_owned()),
+            DataType::Decimal128(_, kept) => Some(format!("rounds its values to a scale of {kept}")),
+            _ => None,
+        }
+    }
+
     /// Returns whether values can be read into a column of the declared type.
     pub(crate) fn converts_to(&self, declared: &DataType) -> bool {
         match declared {
@@ -217,7 +261,7 @@ impl ValueType {
             Self::Integer(_) => "DECIMAL(20, 0)".to_owned(),
             Self::Float => "FLOAT".to_owned(),
             Self::Double => "DOUBLE".to_owned(),
-            Self::Decimal(None) => "DECIMAL(38, 18)".to_owned(),
+            Self::Decimal(None) => format!("DECIMAL(38, {UNCONSTRAINED_SCALE})"),
             Self::Decimal(Some((precision @ ..=38, scale))) if scale <= precision => {
                 format!("DECIMAL({precision}, {scale})")
             }

@@ -25,6 +25,6 @@ pub use self::decode::{ColumnDecoder, RowDecoder, is_misfit_of};
 pub use self::description::{ColumnDescription, TableDescription, ValueType};
 pub use self::encode::{Literals, bytes_literal, check_writable};
 pub use self::references::{ForeignKey, foreign_keys, parents_first};
-pub use self::rejections::{is_caused_by_rows, is_invalid_value};
+pub use self::rejections::{is_caused_by_rows, is_invalid_value, is_lock_timeout};
 pub use self::session::{Row, Session};
 pub use self::settings::ConnectionSettings;

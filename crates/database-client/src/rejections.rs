@@ -16,6 +16,11 @@ pub fn is_invalid_value(error: &Error) -> bool {
     error.code == Code::InvalidArgument && error.message.contains("(SQLSTATE 22")
 }
 
+/// Returns whether a statement has waited too long for a lock, as opposed to a server that is slow.
+pub fn is_lock_timeout(error: &Error) -> bool {
+    error.code == Code::Timeout && ["(SQLSTATE 55P03)", "(error 1205)"].iter().any(|end| error.message.ends_with(end))
+}
+
 /// Returns whether the values of the rows have caused the error of a write, so that other rows may succeed. A broken
 /// trigger or a damaged table fails for every row.
 pub fn is_caused_by_rows(error: &Error) -> bool {

@@ -122,7 +122,7 @@ impl Session {
             client.set("lock_timeout", limit.as_millis());
             return Ok(());
         }
-        let seconds = limit.as_secs();
+        let seconds = limit.as_millis().div_ceil(1000);
         self.execute(&format!("SET innodb_lock_wait_timeout = {seconds}, lock_wait_timeout = {seconds}")).await
     }
 

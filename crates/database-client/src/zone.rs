@@ -3,6 +3,7 @@
 use arrow::array::timezone::Tz;
 use arrow::datatypes::DataType;
 use chrono::{DateTime, Offset, TimeZone};
+use weir_time_zones::Zone;
 use weir_types::{Error, Result};
 
 use crate::{ColumnDescription, ValueType};
@@ -12,7 +13,9 @@ const DAY_MICROS: i64 = 86_400_000_000;
 /// The conversion between the stored and the declared values of a column, in microseconds since 1970.
 #[derive(Clone, Copy)]
 pub(crate) struct ZoneConversion {
-    zone: Tz,
+    zone: Zone,
+    /// The distance east of `zone`, which is UTC if the name is an offset.
+    east_micros: i64,
     stores_instants: bool,
 }
 
@@ -34,12 +37,16 @@ impl ZoneConversion {
         if let [b'+' | b'-', _] | [b'+' | b'-', _, b':', ..] = zone.as_bytes() {
             zone.insert(1, '0');
         }
-        let zone = zone.parse().map_err(|_| {
+        let fixed = || {
+            let offset = zone.parse::<Tz>().ok()?.offset_from_utc_datetime(&DateTime::UNIX_EPOCH.naive_utc());
+            Some((Zone::UTC, i64::from(offset.fix().local_minus_utc()) * 1_000_000))
+        };
+        let (zone, east_micros) = Zone::named(&zone).map(|region| (region, 0)).or_else(fixed).ok_or_else(|| {
             Error::invalid(format!("time zone '{name}' is not known"))
                 .with_hint("Write a name such as Europe/Berlin, or +08:00.")
         })?;
         let stores_instants = matches!(stored, ValueType::Instant(_));
-        Ok(stored.depends_on_time_zone(declared).then_some(Self { zone, stores_instants }))
+        Ok(stored.depends_on_time_zone(declared).then_some(Self { zone, east_micros, stores_instants }))
     }
 
     pub(crate) fn to_declared(self, micros: i64) -> Option<i64> {
@@ -60,7 +67,7 @@ impl ZoneConversion {
 
     fn to_local(self, micros: i64) -> Option<i64> {
         let offset = self.zone.offset_from_utc_datetime(&DateTime::from_timestamp_micros(micros)?.naive_utc());
-        Some(micros + i64::from(offset.fix().local_minus_utc()) * 1_000_000)
+        Some(micros + i64::from(offset.fix().local_minus_utc()) * 1_000_000 + self.east_micros)
     }
 
     fn to_instant(self, micros: i64) -> Option<i64> {
@@ -68,6 +75,6 @@ impl ZoneConversion {
         // A local time in a gap has the offset from before the gap.
         let day_before = DateTime::from_timestamp_micros(micros - DAY_MICROS)?.naive_utc();
         let offset = offset.earliest().unwrap_or_else(|| self.zone.offset_from_utc_datetime(&day_before));
-        Some(micros + i64::from(offset.fix().utc_minus_local()) * 1_000_000)
+        Some(micros + i64::from(offset.fix().utc_minus_local()) * 1_000_000 - self.east_micros)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use weir_types::changelog::Changelog;
 use weir_types::dead_letters::ErrorMode;
-use weir_types::graph::{CalcSpec, JobGraph, OperatorSpec, SinkSpec};
+use weir_types::graph::{CalcSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
 use weir_types::ids::OperatorId;
 use weir_types::materialized;
 use weir_types::update::ShadowRole;
@@ -40,12 +40,13 @@ enum Separation {
 impl Retractions {
     /// Analyses the input of the sink `id`.
     pub fn of(graph: &JobGraph, id: OperatorId, sink: &SinkSpec) -> Self {
-        let changelogs = graph.changelog_of_each();
+        let feeders = graph.ending_in(id);
+        let changelogs = graph.changelogs_of(feeders.iter().copied());
         let retracts = |changes: &Changelog| changes.delete || (changes.update_before && !sink.ignores_update_before);
         if !changelogs.get(&id).is_some_and(retracts) {
             return Self::None;
         }
-        if separations(graph, &changelogs).get(&id) != Some(&Separation::WithinKey) {
+        if separations(graph, &feeders, &changelogs).get(&id) != Some(&Separation::WithinKey) {
             return Self::Paired;
         }
         let has_frequent_barriers = graph.options.checkpoint_interval_ms.is_some_and(|ms| ms <= BARRIER_WAIT_MAX_MS);
@@ -54,12 +55,15 @@ impl Retractions {
     }
 }
 
-fn separations(graph: &JobGraph, changelogs: &BTreeMap<OperatorId, Changelog>) -> BTreeMap<OperatorId, Separation> {
+fn separations(
+    graph: &JobGraph,
+    operators: &[&Operator],
+    changelogs: &BTreeMap<OperatorId, Changelog>,
+) -> BTreeMap<OperatorId, Separation> {
     let is_updating = |id: OperatorId| changelogs.get(&id).is_some_and(|changes| !changes.is_inserts());
-    let all_inputs = graph.inputs_of_each();
     let mut separations = BTreeMap::new();
-    for operator in graph.operators.iter().filter(|operator| is_updating(operator.id)) {
-        let inputs = all_inputs.get(&operator.id).into_iter().flatten();
+    for operator in operators.iter().filter(|operator| is_updating(operator.id)) {
+        let inputs = graph.inputs(operator.id);
         let updating: Vec<Separation> = inputs.filter_map(|edge| separations.get(&edge.from).copied()).collect();
         let separation = match (&operator.spec, updating.as_slice()) {
             (OperatorSpec::Join(_), _) => Separation::WithinKey,
@@ -143,11 +147,10 @@ impl OutputNeeds {
 fn leftovers(graph: &JobGraph, source: OperatorId) -> Leftovers {
     let of_calc =
         |calc: &CalcSpec| if calc.predicate.is_some() { Leftovers::DeletedOrUpdated } else { Leftovers::Deleted };
-    let all_inputs = graph.inputs_of_each();
     let mut reached = BTreeMap::<OperatorId, Leftovers>::new();
     let mut found = Leftovers::None;
     for operator in &graph.operators {
-        let inputs = all_inputs.get(&operator.id).into_iter().flatten();
+        let inputs = graph.inputs(operator.id);
         let output = match (&operator.spec, inputs.filter_map(|edge| reached.get(&edge.from).copied()).max()) {
             (OperatorSpec::Source(scan), _) if operator.id == source && scan.connector.brings().delete => {
                 // Like a filter, an error mode can leave out the new row of an update.
@@ -170,10 +173,9 @@ fn leftovers(graph: &JobGraph, source: OperatorId) -> Leftovers {
 }
 
 fn accepts_repeats(graph: &JobGraph, source: OperatorId) -> bool {
-    let all_inputs = graph.inputs_of_each();
     let mut reached = BTreeSet::from([source]);
     graph.operators.iter().all(|operator| {
-        if all_inputs.get(&operator.id).into_iter().flatten().any(|edge| reached.contains(&edge.from)) {
+        if graph.inputs(operator.id).any(|edge| reached.contains(&edge.from)) {
             reached.insert(operator.id);
         }
         match &operator.spec {

@@ -1,13 +1,9 @@
 //! Rows, barriers and graphs that the crate's own tests share.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use arrow::array::{AsArray, Int64Array, RecordBatch, TimestampMillisecondArray};
-use arrow::datatypes::{Int64Type, TimestampMillisecondType};
-use arrow_schema::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use weir_connector_kinds::{blackhole, nexmark};
-use weir_types::Result;
+pub(crate) use weir_operators::testing::{batch, rows, schema, values};
 use weir_types::connector::ConnectorKind;
 use weir_types::deployment::{Deployment, Placement, SplitAssignment};
 use weir_types::graph::{
@@ -18,36 +14,6 @@ use weir_types::ids::{
     Attempt, BarrierId, ChainId, JobId, OperatorId, Parallelism, SnapshotId, SubtaskIndex, TaskManagerId, Term,
 };
 use weir_types::snapshot::{Barrier, SnapshotKind, SplitPosition, StopMode};
-
-use crate::element::Batch;
-use crate::operator::Collector;
-
-/// Columns `key BIGINT NOT NULL`, `ts TIMESTAMP(3) NOT NULL`.
-pub(crate) fn schema() -> SchemaRef {
-    Arc::new(Schema::new(vec![
-        Field::new("key", DataType::Int64, false),
-        Field::new("ts", DataType::Timestamp(TimeUnit::Millisecond, None), false),
-    ]))
-}
-
-/// Rows of [`schema`].
-pub(crate) fn rows(values: &[(i64, i64)]) -> RecordBatch {
-    let keys = Int64Array::from_iter_values(values.iter().map(|(key, _)| *key));
-    let times = TimestampMillisecondArray::from_iter_values(values.iter().map(|(_, ts)| *ts));
-    RecordBatch::try_new(schema(), vec![Arc::new(keys), Arc::new(times)]).unwrap()
-}
-
-/// Returns rows of [`schema`] as a batch of inserts.
-pub(crate) fn batch(values: &[(i64, i64)]) -> Batch {
-    Batch::inserts(rows(values))
-}
-
-/// Rows of [`schema`] as values.
-pub(crate) fn values(rows: &RecordBatch) -> Vec<(i64, i64)> {
-    let keys = rows.column(0).as_primitive::<Int64Type>().values().to_vec();
-    let times = rows.column(1).as_primitive::<TimestampMillisecondType>().values().to_vec();
-    keys.into_iter().zip(times).collect()
-}
 
 pub(crate) fn barrier(id: u64) -> Barrier {
     stop_barrier(id, StopMode::Continue)
@@ -110,6 +76,7 @@ pub(crate) fn sink(id: u32, table: &str) -> Operator {
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
             ignores_update_before: false,
+            lineage: Default::default(),
         }),
         schema: schema(),
         parallelism_max: None,
@@ -125,7 +92,7 @@ pub(crate) fn graph(operators: Vec<Operator>, edges: Vec<Edge>, parallelism: u32
         name: "test".to_owned(),
         options: JobOptions { parallelism: Parallelism::new(parallelism).unwrap(), ..JobOptions::default() },
         operators,
-        edges,
+        edges: edges.into(),
         expression_version: String::new(),
     }
 }
@@ -177,17 +144,5 @@ pub(crate) fn deployment(graph: JobGraph, attempt: u32, splits: &[(&str, Vec<Spl
         undo_origins: Vec::new(),
         handover: None,
         roots: Vec::new(),
-    }
-}
-
-/// The batches that an operator emits on its main output.
-#[derive(Default)]
-pub(crate) struct Collected(pub(crate) Vec<Batch>);
-
-impl Collector for Collected {
-    fn emit(&mut self, output: Output, batch: Batch) -> Result<()> {
-        assert_eq!(output, Output::Main);
-        self.0.push(batch);
-        Ok(())
     }
 }

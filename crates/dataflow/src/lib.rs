@@ -1,40 +1,29 @@
-//! The dataflow engine: stream elements, channels, input gates, operators, chains, exchanges, and the task loop that
-//! drives a subtask.
+//! The runtime of a subtask: channels, input gates, chains, exchanges, spilling, snapshots and the task loop. It drives the
+//! operators of `weir-operators`.
 //!
 //! Connectors implement [`source::Source`] and [`sink::Sink`]. A TaskManager connects subtasks to its network.
-//!
-//! - `operators` contains the computations: filters, aggregates, joins and windows.
-//! - `runtime` contains the code that runs them: chains, channels, input gates, exchanges and subtasks.
 
 pub mod batch_size;
-pub mod clock;
-pub mod dead_letters;
 pub mod delivery;
-pub mod element;
 #[cfg(test)]
 mod fixtures;
 pub mod listing;
-pub mod operator;
-mod operators;
 pub mod output_position;
-pub mod partial_keys;
 pub mod read_schedule;
 mod runtime;
-mod select;
 pub mod sink;
 pub mod source;
 pub mod testing;
-pub mod warnings;
 pub mod write_lease;
 
-pub use operators::{
-    asynchronous, calc, group, join, local_aggregate, lookup, over, pattern, portion, rank, ttl, watermark, window,
-};
+// These modules of the operators are part of the contract of connectors.
 pub use runtime::{
-    chain, channel, exchange, grants, in_flight, input_gate, late, memory, metrics, plan, source_reader, spill, subtask,
+    chain, channel, exchange, grants, in_flight, input_gate, memory, metrics, packs, plan, source_reader, spill,
+    subtask,
 };
+pub use weir_operators::{calc, clock, dead_letters, element, lookup, warnings};
 use weir_types::Result;
-use weir_types::graph::SinkSpec;
+use weir_types::graph::{JobGraph, SinkSpec};
 
 /// Creates connectors. `weir-connectors` implements it, and tests provide their own implementations.
 pub trait ConnectorFactory: Send + Sync {
@@ -67,6 +56,12 @@ pub trait ConnectorFactory: Send + Sync {
     /// early, its sources [read less often](read_schedule).
     fn publishes_between_checkpoints(&self, _sink: &SinkSpec) -> bool {
         true
+    }
+
+    /// Returns a test for the errors after which a sink of this job discards its rows instead of failing the job, if the
+    /// leader repairs the tables of such sinks.
+    fn confined_sink_errors(&self, _graph: &JobGraph) -> Option<sink::IsConfined> {
+        None
     }
 
     /// Creates the client of a lookup table that is queried by key, or returns `None` if the table is held in memory.

@@ -1,7 +1,7 @@
 //! The trait with which a source finds the files of a [listing split](weir_types::listing).
 //!
 //! The connector does the I/O. The source reader remembers the files, decides which one is read next, and passes it to
-//! [`Source::assign_file`](crate::source::Source::assign_file).
+//! [`FileSource::assign_file`](crate::source::FileSource::assign_file).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub struct FileVersion {
     pub modified_ms: i64,
     /// A hash of the contents, if the file has been opened.
     pub checksum: Option<u64>,
-    /// A hash of a part before the end, which recognises a shorter copy. Only a local file that has been opened has one.
+    /// A hash that recognises a shorter or a decompressed copy. Only a local file that has been opened has one.
     pub probe: Option<u64>,
 }
 
@@ -128,6 +128,8 @@ pub struct Predecessor {
     pub version: FileVersion,
     /// Whether a longer file can be read from its position.
     pub can_resume: bool,
+    /// The time at which a listing has first lacked it, if one has.
+    pub missing_since_ms: Option<i64>,
     /// The candidate with its inode or path, if any. The contents are lost only if that file no longer has them.
     pub heir: Option<ListedFile>,
 }
@@ -172,6 +174,8 @@ pub trait FileLister {
 
     /// Compares files with the versions in which they were read, if any. Returns those that still exist and can
     /// be read now, in the order in which they must be read.
+    ///
+    /// The error `DUPLICATE_OUTPUT` means that only the user can tell whether a file repeats rows, and fails the job.
     fn examine(&self, files: Vec<Candidate>) -> BoxFuture<'static, Result<Vec<(ListedFile, FileChange)>>>;
 
     /// Warns that a [modified](FileChange::Modified) file may have records that the job does not read.

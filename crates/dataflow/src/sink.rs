@@ -10,6 +10,9 @@ use std::task::{Context, Poll};
 use arrow::array::RecordBatch;
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use async_trait::async_trait;
+use weir_operators::dead_letters::Rejections;
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::warnings::SourceWarnings;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::debloat::DebloatTarget;
 use weir_types::graph::{Exchange, JobGraph, Operator, OperatorSpec, SinkSpec};
@@ -18,12 +21,10 @@ use weir_types::snapshot::Barrier;
 use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
-use crate::dead_letters::Rejections;
 use crate::delivery::Retractions;
-use crate::element::{Batch, Watermark};
 use crate::output_position::OutputPosition;
+pub use crate::runtime::isolation::IsConfined;
 pub use crate::runtime::undo_log::ObsoleteRows;
-use crate::warnings::SourceWarnings;
 use crate::write_lease::WriteLease;
 
 /// The arguments from which a sink connector is built.
@@ -206,9 +207,7 @@ pub trait Sink {
     ///
     /// # Errors
     /// Returns an error if the sink has failed.
-    fn flush(&mut self) -> Result<()> {
-        Ok(())
-    }
+    fn flush(&mut self) -> Result<()>;
 
     /// Called before [`Sink::before_commit`] once the sink has received the results of all input of a failed attempt, or
     /// will not receive them in this job. The call can be repeated.

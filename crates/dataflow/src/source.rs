@@ -4,6 +4,8 @@ use arrow::array::RecordBatch;
 use arrow::buffer::ScalarBuffer;
 use async_trait::async_trait;
 use tokio::time::Instant;
+use weir_operators::dead_letters::DeadLetter;
+use weir_operators::warnings::SourceWarnings;
 use weir_types::graph::SourceSpec;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::{OffsetContext, SplitPosition};
@@ -11,11 +13,9 @@ use weir_types::store::StoreAddress;
 use weir_types::{Error, Result};
 
 use crate::batch_size::BatchSize;
-use crate::dead_letters::DeadLetter;
 use crate::delivery::OutputNeeds;
 use crate::listing::{FileLister, FileVersion, ListedFile};
 use crate::read_schedule::ReadSchedule;
-use crate::warnings::SourceWarnings;
 
 /// The arguments from which a source connector is built.
 #[derive(Clone, Debug)]
@@ -40,10 +40,6 @@ pub struct SourceContext {
     pub name: String,
 }
 
-/// The internal table option of a source that repeats the input of another during an update. Such a source must fail if
-/// that input has changed.
-pub const REPLAY_OPTION: &str = "$replay";
-
 /// An event that [`Source::next`] returns.
 #[derive(Clone, Debug)]
 pub enum SourceEvent {
@@ -53,7 +49,7 @@ pub enum SourceEvent {
         split: usize,
         /// The rows, in the spec's `scan_schema`. The batch may be empty if the connector has filtered out all rows.
         rows: RecordBatch,
-        /// The change kind of each row, as in a [`Batch`](crate::element::Batch), or `None` if all rows are inserts.
+        /// The change kind of each row, as in a [`Batch`](weir_operators::element::Batch), or `None` if all rows are inserts.
         ops: Option<ScalarBuffer<u8>>,
         /// The split's position after these rows.
         next_offset: u64,
@@ -118,9 +114,7 @@ pub trait Source {
 
     /// Takes the malformed records among those that the last [`SourceEvent::Rows`] covers. A source collects them only
     /// if its table has an [error mode](weir_types::dead_letters::ErrorMode) other than `fail`.
-    fn take_dead_letters(&mut self) -> Vec<DeadLetter> {
-        Vec::new()
-    }
+    fn take_dead_letters(&mut self) -> Vec<DeadLetter>;
 
     /// Returns the number of available records of a split that have not been read yet, or `None` if it is unknown.
     fn lag(&self, _split: usize) -> Option<u64> {
@@ -214,9 +208,7 @@ pub trait Source {
 
     /// Returns whether more splits may be assigned later. If so, the table is unbounded, and the source does not end
     /// when it has finished its current splits.
-    fn awaits_splits(&self) -> bool {
-        false
-    }
+    fn awaits_splits(&self) -> bool;
 
     /// Returns the number of splits that the whole table had in the external system, and the start of the request that
     /// found it. It is called periodically while the watermark waits for a JobManager to check for new splits.
@@ -233,21 +225,21 @@ pub trait Source {
         Err(Error::internal("the splits of this source are fixed"))
     }
 
-    /// Returns the lister of a table that has a [listing split](weir_types::listing). That split is not among
-    /// [`SourceContext::splits`].
-    ///
-    /// # Errors
-    /// Returns an error if the source cannot list files.
-    fn lister(&self) -> Result<Box<dyn FileLister>> {
-        Err(Error::internal("this source has no files to list"))
+    /// Returns the source as a reader of listed files, if its table can have a [listing split](weir_types::listing).
+    fn files(&mut self) -> Option<&mut dyn FileSource> {
+        None
     }
+}
+
+/// A source that reads the files which the task loop finds. Its listing split is not among [`SourceContext::splits`].
+pub trait FileSource {
+    /// Returns the lister of the table.
+    fn lister(&self) -> Box<dyn FileLister>;
 
     /// Makes a split read a listed file from an offset, or with `None` finishes it without an event. The index is that
     /// of an earlier file that is finished or has been sampled, or else the next one.
-    fn assign_file(&mut self, _split: usize, _file: Option<(ListedFile, u64)>) {}
+    fn assign_file(&mut self, split: usize, file: Option<(ListedFile, u64)>);
 
     /// Returns the version of an assigned file that its rows are from, once the file has been opened.
-    fn opened_version(&self, _split: usize) -> Option<FileVersion> {
-        None
-    }
+    fn opened_version(&self, split: usize) -> Option<FileVersion>;
 }

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
+use weir_operators::element::Batch;
 use weir_state::LocalCopies;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::Deployment;
@@ -22,7 +23,6 @@ use weir_types::snapshot::{Barrier, SplitPosition};
 use weir_types::{Error, Result};
 
 use crate::ConnectorFactory;
-use crate::element::Batch;
 use crate::runtime::channel::channel;
 use crate::runtime::grants::SnapshotGrants;
 use crate::runtime::memory::MemoryBudget;
@@ -197,6 +197,14 @@ impl Source for ScriptedSource {
             notified.await;
         }
     }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_operators::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
+    }
 }
 
 struct CollectingSink {
@@ -247,6 +255,10 @@ impl Sink for CollectingSink {
 
     async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
         Ok(None)
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
     }
 }
 
@@ -305,6 +317,7 @@ impl LocalJob {
         }
         let (reporter, events) = mpsc::channel(1024);
         let mut job = Self { controls: BTreeMap::new(), events, tasks: BTreeMap::new(), metrics: BTreeMap::new() };
+        let packer = Arc::default();
         for (number, plan) in (1..).zip(plans) {
             let (control, commands) = mpsc::channel(16);
             let metrics = Arc::new(SubtaskMetrics::default());
@@ -323,6 +336,7 @@ impl LocalJob {
                 files: Handle::current(),
                 grants: SnapshotGrants::unlimited(),
                 copies: LocalCopies::none(),
+                packer: Arc::clone(&packer),
                 metrics: Arc::clone(&metrics),
                 memory: Arc::clone(&memory),
                 debloat: DebloatTarget::OFF,

@@ -10,12 +10,10 @@
 use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
 
+use weir_types::connector::settings::ROOTS;
 use weir_types::graph::ConnectorSpec;
 use weir_types::location::{Location, is_object_url};
 use weir_types::{Code, Error, Result};
-
-/// The table option that lists the permitted roots, one per line. A script cannot set it.
-pub const ROOTS: &str = "$roots";
 
 /// The root directories under which paths are permitted. If there are none, all paths are permitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,12 +27,12 @@ impl Bounds {
 
     /// Returns the bounds stored in a table's options.
     pub fn of(table: &ConnectorSpec) -> Self {
-        Self::new(table.text(ROOTS).unwrap_or_default().lines().map(PathBuf::from))
+        Self::new(table.setting(&ROOTS).unwrap_or_default().into_iter().map(PathBuf::from))
     }
 
     /// Stores the bounds in a table's options.
     pub fn impose(&self, table: &mut ConnectorSpec) {
-        table.options.insert(ROOTS.to_owned(), self.joined("\n"));
+        table.set(&ROOTS, &self.joined("\n").lines().map(str::to_owned).collect());
     }
 
     /// Returns whether all paths are permitted.

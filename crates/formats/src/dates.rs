@@ -78,6 +78,35 @@ impl DateOrder {
     }
 }
 
+/// Returns the Java patterns that can read a date or timestamp whose year has two digits, such as `1/5/26` or `31-Jan-26 14:05`.
+pub fn short_year_patterns(text: &str) -> Vec<String> {
+    let (date, time) = text.trim().split_once(' ').map_or((text.trim(), None), |(date, time)| (date, Some(time)));
+    let Some(separator) = date.chars().find(|next| matches!(next, '/' | '.' | '-')) else { return Vec::new() };
+    // The longest date is `31-Jan-26`, and `1.2.26` is more likely a version.
+    if date.len() > 9 || (separator == '.' && date.len() != 8) {
+        return Vec::new();
+    }
+    let Some(time) = time.map_or(Some(String::new()), time_pattern) else { return Vec::new() };
+    let parts = Vec::from_iter(date.split(separator));
+    let fits = |(field, part): (&&str, &&str)| match *field {
+        "d" => matches!(small_number(part), Some(1..=31)),
+        "M" => matches!(small_number(part), Some(1..=12)),
+        "MMM" => part.len() == 3 && month_named(part).is_some(),
+        _ => part.len() == 2 && small_number(part).is_some(),
+    };
+    let layouts = [["M", "d", "yy"], ["d", "M", "yy"], ["yy", "M", "d"], ["d", "MMM", "yy"]];
+    let fitting = layouts.iter().filter(|fields| parts.len() == fields.len() && fields.iter().zip(&parts).all(fits));
+    fitting.map(|fields| fields.join(&separator.to_string()) + &time).collect()
+}
+
+/// Returns the Java pattern of a time such as `2:05 PM`, with a leading space.
+fn time_pattern(text: &str) -> Option<String> {
+    let twelve_hours = text.strip_suffix(" AM").or(text.strip_suffix(" PM"));
+    let numbers = twelve_hours.unwrap_or(text).split(':').map(small_number).collect::<Option<Vec<_>>>()?;
+    let rest = [":mm", ":mm:ss"].get(numbers.len().checked_sub(2)?)?;
+    Some(if twelve_hours.is_some() { format!(" h{rest} a") } else { format!(" H{rest}") })
+}
+
 /// Converts the part after a date, such as `, 2:05 PM`.
 fn iso_time(text: &str) -> Option<String> {
     let (hour, rest) = [", ", " ", "T"].iter().find_map(|separator| text.strip_prefix(separator))?.split_once(':')?;
@@ -125,6 +154,21 @@ mod tests {
             ["01/02/26", "2026.1.2", "1/2-2026", "10.0.2026.1", "1234-5-6", "May 2 2026x", "1/2/2026 13:00 PM", "ä"]
         {
             assert_eq!(read(text), [""; 3], "{text}");
+        }
+    }
+
+    #[test]
+    fn a_date_with_a_short_year_has_the_patterns_that_its_numbers_allow() {
+        for (text, patterns) in [
+            ("12/31/25", &["M/d/yy"][..]),
+            ("1/5/26 2:05 PM", &["M/d/yy h:mm a", "d/M/yy h:mm a"]),
+            ("31.01.26 14:05:09", &["d.M.yy H:mm:ss", "yy.M.d H:mm:ss"]),
+            ("31-JAN-26", &["d-MMM-yy"]),
+            ("1.2.26", &[]),
+            ("1/5/2026", &[]),
+            ("1/5/26 x", &[]),
+        ] {
+            assert_eq!(short_year_patterns(text), patterns, "{text}");
         }
     }
 }

@@ -113,6 +113,8 @@ pub struct RecordReader<R> {
     seen_line: u64,
     /// The number of records still to skip before the start position.
     skip: u64,
+    /// The number of lines still to skip before the first record.
+    title_lines: u64,
     /// The line terminator.
     line_end: u8,
     /// Whether the last record ended with a CR, which may be the first half of a CRLF.
@@ -138,6 +140,7 @@ impl<R: Read> RecordReader<R> {
             start_line: 1,
             seen_line: 1,
             skip,
+            title_lines: 0,
             line_end: b'\n',
             after_return: false,
             begun: false,
@@ -149,6 +152,12 @@ impl<R: Read> RecordReader<R> {
     /// Creates a reader for input that begins after an LF in the middle of a file.
     pub fn continuing(input: R, framing: Framing) -> Self {
         Self { begun: true, ..Self::new(input, framing, 0) }
+    }
+
+    /// Makes a new reader ignore its first lines. Quotes in them have no meaning, and they do not count as records.
+    #[must_use]
+    pub fn after_title(self, title_lines: u64) -> Self {
+        Self { title_lines, ..self }
     }
 
     /// Skips the given number of upcoming records.
@@ -177,6 +186,9 @@ impl<R: Read> RecordReader<R> {
             self.begun = true;
         }
         self.chunk.records.clear();
+        if self.title_lines > 0 && !self.pass_title()? {
+            return Ok(None);
+        }
         let (has_comments, has_empty) = match self.framing {
             Framing::Lines { has_empty } => (false, has_empty),
             Framing::Csv { marks, has_empty } => (marks.has_comments, has_empty),
@@ -205,6 +217,31 @@ impl<R: Read> RecordReader<R> {
             }
         }
         Ok(Some(&self.chunk).filter(|chunk| !chunk.is_empty()))
+    }
+
+    /// Consumes the lines of the title. Returns `false` if the input ends within them.
+    #[cold]
+    fn pass_title(&mut self) -> Result<bool> {
+        while self.title_lines > 0 {
+            match memchr::memchr(self.line_end, &self.chunk.bytes[self.start..]) {
+                Some(length) => {
+                    self.start += length + 1;
+                    self.seen = self.start;
+                    self.start_line += 1;
+                    self.seen_line = self.start_line;
+                    self.title_lines -= 1;
+                }
+                None if self.ended => {
+                    self.chunk.bytes.truncate(self.start);
+                    return Ok(false);
+                }
+                None => {
+                    self.drop_read();
+                    self.fill()?;
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Adds the buffered lines to the chunk in one pass, because a new search costs as much as a short line. Returns whether the
@@ -468,6 +505,20 @@ mod tests {
         check("a\rbb\r\rc\r", LINES, &[(1, "a"), (2, "bb"), (4, "c")]);
         check("a\r", LINES, &[(1, "a")]);
         check("a\r\nb\rc", LINES, &[(1, "a"), (2, "b\rc")]);
+    }
+
+    #[test]
+    fn the_lines_of_a_title_are_no_records() {
+        for (line_end, read_bytes) in [("\n", 1), ("\r\n", 1), ("\r", 1), ("\r\n", 99)] {
+            let text = ["\"Q1", "", "a,b", "1,2"].join(line_end);
+            let records = |title_lines| {
+                let mut reader = RecordReader::new(text.as_bytes(), csv(b','), 0).after_title(title_lines);
+                reader.read_bytes = read_bytes;
+                let first = reader.next_chunk(1).unwrap();
+                first.map(|chunk| (chunk.line(0), chunk.records().collect::<Vec<_>>().concat()))
+            };
+            assert_eq!([2, 3, 4].map(records), [Some((3, b"a,b".to_vec())), Some((4, b"1,2".to_vec())), None]);
+        }
     }
 
     #[test]

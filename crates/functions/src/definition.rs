@@ -198,6 +198,12 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// Lets the last parameter repeat.
+    pub(crate) const fn variadic(mut self) -> Self {
+        self.signature.variadic = true;
+        self
+    }
+
     /// Marks the function as infallible.
     pub(crate) const fn never_fails(mut self) -> Self {
         self.fails = Fails::Never;

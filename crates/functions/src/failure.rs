@@ -1,7 +1,45 @@
-//! Turns evaluation errors into user-facing messages that name the value and the cause, without library internals.
+//! Tells which expressions can fail, and turns their errors into user-facing messages that name the value and the cause,
+//! without library internals.
 
 use arrow::error::ArrowError;
+use datafusion::common::ScalarValue;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::error::DataFusionError;
+use datafusion::logical_expr::{Expr, Operator};
+
+/// Returns whether evaluating the expression can fail for some input.
+pub fn can_fail(expr: &Expr) -> bool {
+    let mut found = false;
+    let visited = expr.apply(|node| {
+        found |= match node {
+            Expr::BinaryExpr(binary) => {
+                let constant = matches!(&*binary.right, Expr::Literal(value, _) if !value.is_null());
+                // Division by a constant other than zero cannot fail; zero would have failed when it was folded.
+                matches!(binary.op, Operator::Divide | Operator::Modulo) && !constant
+            }
+            Expr::ScalarFunction(call) => call_can_fail(call.func.name(), &call.args),
+            _ => false,
+        };
+        Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    });
+    found || visited.is_err()
+}
+
+fn call_can_fail(name: &str, args: &[Expr]) -> bool {
+    fn constant(arg: &Expr) -> Option<&ScalarValue> {
+        if let Expr::Literal(value, _) = arg { Some(value) } else { None }
+    }
+    match crate::registry().lookup(name) {
+        Some(definition) => definition.can_fail(&args.iter().map(constant).collect::<Vec<_>>()),
+        // Field access and COALESCE are not in the registry. They fail only if an argument does.
+        None => !["$field", "coalesce"].contains(&name),
+    }
+}
+
+/// Returns the error of a check that the planner has added, which describes itself better than its expression does.
+pub fn of_check(error: &DataFusionError) -> Option<&weir_types::Error> {
+    if let DataFusionError::External(error) = error.find_root() { error.downcast_ref() } else { None }
+}
 
 /// Returns the reason why an expression could not be evaluated.
 pub fn reason(error: &DataFusionError) -> String {
@@ -9,7 +47,7 @@ pub fn reason(error: &DataFusionError) -> String {
         // These messages come from the functions of this crate.
         DataFusionError::Execution(text) => text.clone(),
         DataFusionError::ArrowError(error, _) => of_arrow(error),
-        _ => DEFECT.to_owned(),
+        _ => of_check(error).map_or_else(|| DEFECT.to_owned(), |error| error.message.clone()),
     }
 }
 

@@ -6,6 +6,11 @@
 //! $postgres(text over $1 … $n, time zone, NULL of the result's type, operand 1, … operand n)
 //! ```
 
+pub mod foreign;
+pub mod library;
+pub mod numerics;
+mod offsets;
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 
@@ -13,7 +18,7 @@ use arrow::datatypes::DataType;
 use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err};
 use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{ColumnarValue, Expr, lit};
-use weir_pg_sql::bind::bind_expression;
+use weir_pg_sql::bind::{Environment, ForeignCall, bind_expression};
 use weir_pg_sql::execute::ScalarProgram;
 use weir_pg_sql::plan;
 use weir_pg_types::arrow::{append_rows, type_of, write_column};
@@ -52,6 +57,8 @@ pub struct PostgresExpression {
     pub time_zone: String,
     /// The types of the operands.
     pub operand_types: Vec<DataType>,
+    /// Whether the text can call the immutable functions of the [`library`]. A text without such calls means the same either way.
+    pub has_library: bool,
 }
 
 impl PostgresExpression {
@@ -70,7 +77,8 @@ impl PostgresExpression {
     pub fn bind_at(&self, now: Timestamp) -> weir_pg_types::Result<plan::Expr> {
         let parameters: Vec<_> = self.operand_types.iter().map(type_of).collect();
         let context = Context { transaction_time: now, statement_time: now, ..self.context()? };
-        Ok(bind_expression(&self.text, &parameters, &context)?.expr)
+        let environment: &dyn Environment = if self.has_library { &WithLibrary(&context) } else { &context };
+        Ok(bind_expression(&self.text, &parameters, environment)?.expr)
     }
 
     /// Returns the value of an expression without operands.
@@ -92,6 +100,20 @@ impl PostgresExpression {
 
     fn context(&self) -> weir_pg_types::Result<Context> {
         Ok(Context { time_zone: TimeZone::parse(&self.time_zone)?, ..Context::default() })
+    }
+}
+
+/// An environment in which a call that PostgreSQL does not define goes to the [`library`], as it does in a query.
+struct WithLibrary<'a>(&'a Context);
+
+impl Environment for WithLibrary<'_> {
+    fn context(&self) -> &Context {
+        self.0
+    }
+
+    fn foreign_function(&self, name: &str, arguments: &[plan::Expr]) -> weir_pg_types::Result<Option<ForeignCall>> {
+        let resolved = library::has_immutable(name).then(|| library::resolve(name, arguments, self.0)?.ok());
+        Ok(resolved.flatten().map(|implementation| implementation.into_call(name, arguments)))
     }
 }
 
@@ -149,7 +171,8 @@ fn evaluate(arguments: &Arguments<'_>, tolerated: Option<SqlState>) -> Result<Co
     let columns = (FIRST_OPERAND..arguments.values.len()).map(|index| arguments.array(index));
     let columns = columns.collect::<Result<Vec<_>>>()?;
     let operand_types = columns.iter().map(|column| column.data_type().clone()).collect();
-    let expression = PostgresExpression { text: text.to_owned(), time_zone: time_zone.to_owned(), operand_types };
+    let expression =
+        PostgresExpression { text: text.to_owned(), time_zone: time_zone.to_owned(), operand_types, has_library: true };
     let Program { program, result_type, context } = Program::of(expression).map_err(failure)?;
     let mut operands = Vec::new();
     append_rows(&columns, &mut operands).map_err(failure)?;

@@ -3,23 +3,23 @@
 
 use arrow::datatypes::{DataType, TimeUnit};
 use chrono::{LocalResult, NaiveDateTime, Offset, TimeDelta, TimeZone};
-use chrono_tz::Tz;
 use datafusion::common::ScalarValue;
+use weir_time_zones::Zone;
 
 /// The number of seconds in a day.
 pub const DAY: i64 = 86_400;
 
 /// Looks up a time zone by IANA name, Java short name (`PST`) or UTC offset (`GMT+08:00`).
-pub fn zone(name: &str) -> Option<Tz> {
-    if let Ok(zone) = name.parse() {
+pub fn zone(name: &str) -> Option<Zone> {
+    if let Some(zone) = Zone::named(name) {
         return Some(zone);
     }
     if let Some((_, name)) = SHORT_NAMES.iter().find(|(short, _)| *short == name) {
-        return name.parse().ok();
+        return Zone::named(name);
     }
     let offset = name.strip_prefix("GMT").or(name.strip_prefix("UTC")).unwrap_or(name);
-    if let Some((_, zone)) = PARTS_OF_HOURS.iter().find(|(minutes, _)| fixed_offset(name) == Some(minutes * 60)) {
-        return Some(*zone);
+    if let Some((_, region)) = PARTS_OF_HOURS.iter().find(|(minutes, _)| fixed_offset(name) == Some(minutes * 60)) {
+        return Zone::named(region);
     }
     let (sign, hours) = match offset.split_at_checked(1)? {
         // IANA's `Etc/GMT` names use the opposite sign.
@@ -28,7 +28,7 @@ pub fn zone(name: &str) -> Option<Tz> {
         _ => return None,
     };
     let hours: u8 = hours.strip_suffix(":00").unwrap_or(hours).parse().ok()?;
-    if hours == 0 { Some(Tz::UTC) } else { format!("Etc/GMT{sign}{hours}").parse().ok() }
+    if hours == 0 { Some(Zone::UTC) } else { Zone::named(&format!("Etc/GMT{sign}{hours}")) }
 }
 
 /// Parses a fixed-offset zone name such as `GMT+5:45`, `UTC-0330` or `+08` into seconds east of UTC.
@@ -46,13 +46,13 @@ pub fn fixed_offset(name: &str) -> Option<i64> {
 }
 
 /// Zones with a constant offset that is not a whole number of hours, by minutes east of UTC.
-const PARTS_OF_HOURS: [(i64, Tz); 6] = [
-    (-570, Tz::Pacific__Marquesas),
-    (270, Tz::Asia__Kabul),
-    (330, Tz::Asia__Kolkata),
-    (345, Tz::Asia__Kathmandu),
-    (390, Tz::Asia__Yangon),
-    (570, Tz::Australia__Darwin),
+const PARTS_OF_HOURS: [(i64, &str); 6] = [
+    (-570, "Pacific/Marquesas"),
+    (270, "Asia/Kabul"),
+    (330, "Asia/Kolkata"),
+    (345, "Asia/Kathmandu"),
+    (390, "Asia/Yangon"),
+    (570, "Australia/Darwin"),
 ];
 
 /// Java's short zone names that IANA does not define.
@@ -366,7 +366,7 @@ fn read_timestamp(text: &str, moment: Moment) -> Option<(Local, Option<i64>)> {
 
 /// Parses a timestamp without a time zone. If the string has an offset, the time is converted to UTC.
 pub fn parse_local(text: &str) -> Option<Local> {
-    instant(parse_exact(text)?, Tz::UTC)
+    instant(parse_exact(text)?, Zone::UTC)
 }
 
 /// Parses `yyyy-MM-dd`, or the date of a timestamp, into days since the epoch. As in Flink, a missing month or day
@@ -397,7 +397,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
 }
 
 /// Converts a parsed time to an instant, using its UTC offset if it has one and `zone` otherwise.
-pub fn instant((local, offset): (Local, Option<i64>), zone: Tz) -> Option<Local> {
+pub fn instant((local, offset): (Local, Option<i64>), zone: Zone) -> Option<Local> {
     match offset {
         Some(offset) => Some(Local { seconds: local.seconds - offset, ..local }),
         None => from_local(local, zone),
@@ -406,8 +406,8 @@ pub fn instant((local, offset): (Local, Option<i64>), zone: Tz) -> Option<Local>
 
 /// Converts a local time in `zone` to an instant. A time in a gap moves past the gap, and a time in an overlap gives
 /// the earlier instant.
-pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
-    if zone == Tz::UTC {
+pub fn from_local(local: Local, zone: Zone) -> Option<Local> {
+    if zone == Zone::UTC {
         return Some(local);
     }
     let naive = naive(local)?;
@@ -427,7 +427,7 @@ pub fn from_local(local: Local, zone: Tz) -> Option<Local> {
 }
 
 /// Like `from_local`, but returns the later instant in an overlap.
-pub fn last_from_local(local: Local, zone: Tz) -> Option<Local> {
+pub fn last_from_local(local: Local, zone: Zone) -> Option<Local> {
     match zone.offset_from_local_datetime(&naive(local)?).latest() {
         Some(offset) => Some(Local { seconds: local.seconds - i64::from(offset.fix().local_minus_utc()), ..local }),
         None => from_local(local, zone),
@@ -436,7 +436,7 @@ pub fn last_from_local(local: Local, zone: Tz) -> Option<Local> {
 
 /// Returns the zone's offset in milliseconds east of UTC, provided that it changes only by multiples of `period_ms`
 /// from 1992 to 2037.
-pub fn steady_offset_ms(zone: Tz, period_ms: i64) -> Option<i64> {
+pub fn steady_offset_ms(zone: Zone, period_ms: i64) -> Option<i64> {
     let east_ms = |days: i64| {
         let instant = Local { seconds: days * DAY, nanos: 0 };
         Some((to_local(instant, zone)?.seconds - instant.seconds) * 1000)
@@ -451,27 +451,16 @@ pub fn steady_offset_ms(zone: Tz, period_ms: i64) -> Option<i64> {
 }
 
 /// Converts an instant to the local time in `zone`.
-pub fn to_local(instant: Local, zone: Tz) -> Option<Local> {
-    if zone == Tz::UTC {
+pub fn to_local(instant: Local, zone: Zone) -> Option<Local> {
+    if zone == Zone::UTC {
         return Some(instant);
     }
     let offset = zone.offset_from_utc_datetime(&naive(instant)?).fix().local_minus_utc();
     Some(Local { seconds: instant.seconds + i64::from(offset), ..instant })
 }
 
-/// Returns the time at which to look up a zone's offset. The transitions of summer time are listed only up to 2099, so a
-/// later year is replaced by the last listed year that has the same calendar.
 fn naive(local: Local) -> Option<NaiveDateTime> {
-    const LAST_LISTED_YEAR: i64 = 2099;
-    let time = chrono::DateTime::from_timestamp(local.seconds, local.nanos)?.naive_utc();
-    let year = i64::from(chrono::Datelike::year(&time));
-    if year <= LAST_LISTED_YEAR {
-        return Some(time);
-    }
-    let days_before = |listed, month| days_from_civil(year, month, 1) - days_from_civil(listed, month, 1);
-    let has_same_calendar = |listed: &i64| days_before(*listed, 1) % 7 == 0 && days_before(*listed, 3) % 7 == 0;
-    let listed = (0..=LAST_LISTED_YEAR).rfind(has_same_calendar)?;
-    time.checked_sub_signed(TimeDelta::try_days(days_before(listed, 1))?)
+    Some(chrono::DateTime::from_timestamp(local.seconds, local.nanos)?.naive_utc())
 }
 
 /// Converts an epoch count in the unit of `data_type` to a timestamp scalar.
@@ -539,15 +528,15 @@ mod tests {
         for (date, hours) in
             [(noon(2100, 3, 13), -5), (noon(2100, 3, 14), -4), (noon(9999, 7, 1), -4), (noon(9999, 12, 31), -5)]
         {
-            let local = to_local(date, Tz::America__New_York).unwrap();
+            let local = to_local(date, zone("America/New_York").unwrap()).unwrap();
             assert_eq!(local.seconds - date.seconds, hours * 3600);
-            assert_eq!(from_local(local, Tz::America__New_York).unwrap().seconds, date.seconds);
+            assert_eq!(from_local(local, zone("America/New_York").unwrap()).unwrap().seconds, date.seconds);
         }
     }
 
     #[test]
     fn a_time_of_a_skipped_day_has_the_earlier_offset() {
         let skipped = noon(2011, 12, 30);
-        assert_eq!(from_local(skipped, Tz::Pacific__Apia).unwrap().seconds - skipped.seconds, 10 * 3600);
+        assert_eq!(from_local(skipped, zone("Pacific/Apia").unwrap()).unwrap().seconds - skipped.seconds, 10 * 3600);
     }
 }

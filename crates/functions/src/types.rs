@@ -14,6 +14,7 @@ const DECIMAL_SCALE_KEPT: u8 = 6;
 /// Returns the SQL name of a type.
 pub fn name(data_type: &DataType) -> String {
     match data_type {
+        _ if weir_pg_types::arrow::is_numeric_type(data_type) => "NUMERIC".to_owned(),
         DataType::Null => "NULL".to_owned(),
         DataType::Boolean => "BOOLEAN".to_owned(),
         DataType::Int8 => "TINYINT".to_owned(),

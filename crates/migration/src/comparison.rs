@@ -11,13 +11,14 @@ use weir_types::migration::{
 };
 
 use crate::definition::{Definition, sorted_rows};
+use crate::failed_rows::counts_failed_pairs;
 use crate::layout::Substitutes;
 use crate::matching::{MatchOutcome, StateMatch, intact_input, match_state};
 use crate::replaced_inputs::{as_received, input_tables, shares_table};
 use crate::rows::{Branch, PastRows, aligned, other_input};
-use crate::stateless;
 use crate::tables::{changed_option, changed_scan};
 use crate::terms::{TermId, Terms, Value};
+use crate::{groups, stateless};
 
 /// The rows to which [`Tolerance::FromNow`] applies an added filter on an append-only input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,6 +213,23 @@ fn allowances(
 
 impl<'a> Comparer<'a> {
     fn run(
+        old: &JobGraph,
+        new: &JobGraph,
+        may_discard: bool,
+        tolerance: Tolerance,
+        filter_scope: FilterScope,
+    ) -> Result<PlanComparison> {
+        let in_full =
+            |old: &JobGraph, new: &JobGraph| Comparer::run_in_full(old, new, may_discard, tolerance, filter_scope);
+        let are_groups = old.options.table_group.is_some() && new.options.table_group.is_some();
+        if are_groups && tolerance != Tolerance::FromNow {
+            groups::compare(old, new, in_full)
+        } else {
+            in_full(old, new)
+        }
+    }
+
+    fn run_in_full(
         old: &'a JobGraph,
         new: &'a JobGraph,
         may_discard: bool,
@@ -335,6 +353,9 @@ impl<'a> Comparer<'a> {
             && best.as_ref().is_ok_and(|best| best.found.changes().is_empty())
         {
             best = Err("its STATE_UID has changed".to_owned());
+        }
+        if best.as_ref().is_ok_and(|best| !best.found.changes().is_empty()) && counts_failed_pairs(graph, operator) {
+            best = Err("its input has changed, and its condition can fail".to_owned());
         }
         match best {
             Ok(Candidate { old, found, changed_results, input_columns }) => {
@@ -515,7 +536,7 @@ impl<'a> Comparer<'a> {
         if graph.changelog(operator.id).is_inserts() {
             rows.past = PastRows::Final;
         }
-        rows.difference = changed_scan(before, spec);
+        rows.difference = changed_scan(before, spec, self.old.options.table_group.is_some());
         let old_columns = self.old_rows(old).first().map(|rows| rows.columns.clone()).unwrap_or_default();
         if self.watermark(old, before, &old_columns)? != self.watermark(operator, spec, &rows.columns)? {
             rows.time_difference = Some(format!("the watermark of table {table} has changed"));

@@ -18,8 +18,13 @@ pub fn continued_tables(
     identities: &TableIdentities,
     tolerance: Tolerance,
 ) -> BTreeMap<OperatorUid, OperatorUid> {
-    let old_tables = TableOperator::all(old);
-    let new_tables = TableOperator::all(new);
+    // The uid of a table in a group follows from its id, which no other table continues.
+    let [old_tables, new_tables] = [old, new].map(|graph| {
+        let mut tables = TableOperator::all(graph);
+        tables
+            .retain(|table| graph.options.table_group.is_none() || !table.connector.kind.descriptor().is_materialized);
+        tables
+    });
     let mut pairs = Vec::new();
     for table in &new_tables {
         let former_uid = old.options.other.get(&format!("{UID_ALIAS}{}", table.uid)).unwrap_or(table.uid);

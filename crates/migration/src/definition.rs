@@ -68,6 +68,8 @@ pub(crate) struct Clause {
     pub(crate) name: &'static str,
     /// The columns that the clause lists.
     pub(crate) sql: String,
+    /// Whether the clause only decides which of the stored rows match, so that the state is valid for any other value.
+    pub(crate) can_change_from_now: bool,
 }
 
 /// An aggregate call over the columns of the first input.
@@ -202,7 +204,14 @@ impl<'a> Definition<'a> {
     fn clause(&mut self, terms: &mut Terms, name: &'static str, parameters: impl std::fmt::Debug, columns: &[Value]) {
         let id = terms.named(format!("{name} {parameters:?}"), columns.iter().map(|value| value.id));
         let sql = columns.iter().map(|value| value.sql.as_str()).collect::<Vec<_>>().join(", ");
-        self.clauses.push(Clause { id, name, sql });
+        self.clauses.push(Clause { id, name, sql, can_change_from_now: false });
+    }
+
+    /// Sets [`Clause::can_change_from_now`] for the latest clause.
+    fn allow_change_from_now(&mut self, is_allowed: bool) {
+        if let Some(clause) = self.clauses.last_mut() {
+            clause.can_change_from_now = is_allowed;
+        }
     }
 
     fn columns(&self, indexes: &[usize]) -> Vec<Value> {
@@ -368,7 +377,10 @@ impl<'a> Definition<'a> {
                     operands.map(|(value, field)| self.measure(terms, value, field.data_type())).collect();
                 term_of(terms, &condition.expr, &condition.schema, &operands)
             });
+            // The stored rows have the value of a condition on one row, but only if the old version has had one too.
+            self.clause(terms, "the form of a condition in DEFINE", column.is_some(), &[]);
             self.clause(terms, "DEFINE", condition.transpose()?, &self.columns(column.as_slice()));
+            self.allow_change_from_now(true);
         }
         self.uses_event_time = !order.is_empty();
         self.outputs = self.columns(keys);
@@ -432,13 +444,16 @@ impl<'a> Definition<'a> {
         self.clause(terms, "the join type", (roles, *kind == JoinKind::Anti, spec.versions_end()), &[]);
         let keys = sides.map(|side| selected(&self.inputs[side].columns, &inputs[side].keys)).concat();
         self.clause(terms, "the join key", nulls_equal, &keys);
-        let limits =
-            bounds.as_ref().map(|bounds| (std::mem::discriminant(bounds), sides.map(|side| waits_ms(bounds)[side])));
         let times = bounds
             .iter()
             .flat_map(|bounds| sides.map(|side| self.inputs[side].columns[bounds.columns()[side]].clone()));
         let times: Vec<Value> = times.collect();
+        self.clause(terms, "the time condition of the join", bounds.as_ref().map(std::mem::discriminant), &times);
+        // An interval join retracts nothing, and derives the expiry of a stored row from its time.
+        let is_interval = matches!(bounds, Some(TimeBounds::Interval { .. }));
+        let limits = bounds.as_ref().map(|bounds| sides.map(|side| waits_ms(bounds)[side]));
         self.clause(terms, "the time condition of the join", limits, &times);
+        self.allow_change_from_now(is_interval);
         let joined: Vec<Value> = self.inputs.iter().flat_map(|input| input.columns.clone()).collect();
         let mut conditions = Vec::new();
         if let Some(condition) = condition {
@@ -459,6 +474,7 @@ impl<'a> Definition<'a> {
                 .map(|condition| Value::new(condition.id, &DataType::Boolean, &condition.sql))
                 .collect();
             self.clause(terms, "the join condition", (), &values);
+            self.allow_change_from_now(is_interval && (kind.pads(0) || kind.pads(1)));
         }
         self.outputs = selected(&joined, output);
         Ok(())

@@ -279,7 +279,9 @@ impl StateLayout {
                 is_equal(index) && widens(&stored[index].data_type, &value.data_type)
             });
             let in_sink = uses.as_ref().and_then(|uses| uses.replaced(index, &origins).first().copied());
-            match found.or(origins[index]).and_then(|index| old_ids[index].clone()) {
+            let former_condition = former_condition(old, new, index);
+            unused.retain(|column| Some(*column) != former_condition);
+            match found.or(origins[index]).or(former_condition).and_then(|index| old_ids[index].clone()) {
                 Some(from) => {
                     table.columns.insert(id, from);
                 }
@@ -333,6 +335,14 @@ impl StateLayout {
         }
         Ok(())
     }
+}
+
+/// Returns the old input column that has the condition of a pattern's variable, if the new `column` has it now.
+fn former_condition(old: &Definition<'_>, new: &Definition<'_>, column: usize) -> Option<usize> {
+    let (OperatorSpec::Pattern(old), OperatorSpec::Pattern(new)) = (&old.operator.spec, &new.operator.spec) else {
+        return None;
+    };
+    old.variables.iter().zip(&new.variables).find(|(_, new)| new.column == Some(column))?.0.column
 }
 
 /// Returns whether a call has the position of a removed call, among as many calls as before.

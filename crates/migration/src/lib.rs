@@ -14,6 +14,8 @@ mod comparison;
 mod conditions;
 mod continuity;
 mod definition;
+mod failed_rows;
+mod groups;
 mod layout;
 mod matching;
 mod replaced_inputs;
@@ -34,3 +36,5 @@ pub use timing::sink_timings;
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod update_plans;

@@ -42,12 +42,17 @@ pub(crate) fn match_state(
     tolerance: Tolerance,
     substitutes: Substitutes,
 ) -> Result<MatchOutcome> {
-    if let Some((old, new)) = old.clauses.iter().zip(&new.clauses).find(|(old, new)| old.id != new.id) {
-        return Ok(MatchOutcome::OtherClause(if old.sql == new.sql {
+    let mut edits = Vec::new();
+    for (old, new) in old.clauses.iter().zip(&new.clauses).filter(|(old, new)| old.id != new.id) {
+        let edit = if old.sql == new.sql {
             format!("{} has changed", new.name)
         } else {
             format!("{} changed from ({}) to ({})", new.name, old.sql, new.sql)
-        }));
+        };
+        if tolerance != Tolerance::FromNow || !old.can_change_from_now || !new.can_change_from_now {
+            return Ok(MatchOutcome::OtherClause(edit));
+        }
+        edits.push(edit);
     }
     let has_new_operands = new.inputs[0].branches.iter().any(|branch| branch.has_new_operands);
     let can_convert = if new.is_retracting { has_new_operands } else { tolerance == Tolerance::FromNow };
@@ -65,6 +70,10 @@ pub(crate) fn match_state(
         Err(missing) => return Ok(MatchOutcome::Incomplete(missing)),
     };
     let mut found = StateMatch { layout, tolerance, difference: None, output: new.output() };
+    for edit in edits {
+        found.output.difference = Some(edit.clone());
+        found.differs(Some(edit), Some(Tolerance::FromNow));
+    }
     for value in &mut found.output.columns {
         value.is_null_in_past_rows = found.layout.null_filled.contains(&value.id);
     }

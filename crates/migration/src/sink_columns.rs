@@ -144,7 +144,7 @@ fn dependencies(graph: &JobGraph, operator: &Operator) -> Vec<Vec<usize>> {
         OperatorSpec::GroupAggregate(spec) => [copied(&spec.keys), arguments(&spec.aggregates)].concat(),
         OperatorSpec::WindowAggregate(spec) => [copied(&spec.keys), arguments(&spec.aggregates)].concat(),
         OperatorSpec::Over(spec) => [all(), arguments(&spec.aggregates)].concat(),
-        OperatorSpec::Rank(_) | OperatorSpec::TemporalFilter(_) => all(),
+        OperatorSpec::Rank(_) | OperatorSpec::TemporalFilter(_) | OperatorSpec::Conversion(_) => all(),
         OperatorSpec::Join(spec) => copied(&spec.output),
         OperatorSpec::Source(_) | OperatorSpec::Pattern(_) | OperatorSpec::Sink(_) => Vec::new(),
     }

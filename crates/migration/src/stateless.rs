@@ -2,18 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use arrow_schema::Schema;
+use arrow_schema::{DataType, Schema};
 use datafusion::prelude::Expr;
+use weir_functions::failure::can_fail;
 use weir_functions::reads_watermark;
 use weir_types::Result;
 use weir_types::dead_letters::ErrorMode;
 use weir_types::function::FunctionId;
 use weir_types::graph::{
-    CalcSpec, CallSpec, JobGraph, LookupJoinSpec, Operator, OperatorSpec, Output, ScalarExpr, SourceSpec, UnnestSpec,
+    CalcSpec, CallSpec, ChangeConversion, JobGraph, LookupJoinSpec, Operator, OperatorSpec, Output, ScalarExpr,
+    SourceSpec, UnnestSpec,
 };
 use weir_types::materialized::TableChangelog;
 
 use crate::conditions::Condition;
+use crate::failed_rows::{fallible, require_same_failures};
 use crate::rows::Branch;
 use crate::tables::{has_other_parameters, required_columns, scanned_columns, significant_options};
 use crate::terms::{TermId, Terms, Value, VolatileCalls, decode, internal};
@@ -32,6 +35,7 @@ pub(crate) fn rows_of(
     terms.has_skipped_rows = can_skip && has_error_mode(graph, operator, old.unwrap_or(graph));
     // Without the mode, the retraction of a skipped row would fail the job, or reach state that lacks the row.
     terms.skips_failed_rows = terms.has_skipped_rows && has_error_mode(graph, operator, graph);
+    terms.counts_failed_rows = old.unwrap_or(graph).options.table_group.is_some() && !terms.has_skipped_rows;
     match &operator.spec {
         OperatorSpec::Source(spec) => {
             let origin = terms.named(format!("source {:?}", operator.uid), []);
@@ -58,6 +62,7 @@ pub(crate) fn rows_of(
         OperatorSpec::Call(spec) => {
             rows.iter_mut().try_for_each(|rows| call(terms, rows, spec, &operator.schema, graph, old))?
         }
+        OperatorSpec::Conversion(spec) => rows.iter_mut().for_each(|rows| convert(terms, rows, spec)),
         // The second phase of an aggregation is described together with its first.
         OperatorSpec::LocalAggregate(_) | OperatorSpec::Sink(_) => {}
         OperatorSpec::WindowAggregate(_)
@@ -122,11 +127,16 @@ fn calc(terms: &mut Terms, rows: &mut Branch, spec: &CalcSpec, input: &Schema) -
     }
     if let Some(predicate) = &predicate {
         rows.conditions.extend(Condition::all_of(terms, predicate, &rows.columns, &mut rows.volatile_calls)?);
+        if terms.counts_failed_rows && can_fail(predicate) {
+            let value = terms.value(predicate, &rows.columns, &mut VolatileCalls::new())?;
+            require_same_failures(terms, rows, [&value]);
+        }
     }
     let columns = exprs.iter().map(|expr| terms.value(expr, &rows.columns, &mut rows.volatile_calls));
     let columns: Vec<Value> = columns.collect::<Result<_>>()?;
     let computed = exprs.iter().zip(&columns).filter(|(expr, _)| !matches!(expr, Expr::Column(_) | Expr::Literal(..)));
     require_success(terms, rows, computed.map(|(_, value)| value));
+    require_same_failures(terms, rows, fallible(&exprs, &columns));
     rows.columns = columns;
     Ok(())
 }
@@ -169,6 +179,19 @@ fn lookup(terms: &mut Terms, rows: &mut Branch, spec: &LookupJoinSpec) -> Result
     Ok(())
 }
 
+/// Applies a conversion of changes. Every column and condition of its input can decide which changes there are.
+fn convert(terms: &mut Terms, rows: &mut Branch, spec: &ChangeConversion) {
+    let columns = rows.columns.iter().map(|column| column.id);
+    let conditions = rows.conditions.iter().map(|condition| condition.id);
+    rows.origin = terms.named(spec.name(), columns.chain(conditions).chain([rows.origin]));
+    match spec {
+        ChangeConversion::ToRows { .. } => {
+            rows.columns.push(Value::new(terms.named("kind of change", [rows.origin]), &DataType::Int8, "op"));
+        }
+        ChangeConversion::FromRows { .. } => drop(rows.columns.pop()),
+    }
+}
+
 fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Schema) -> Result<()> {
     let UnnestSpec { column, outer, input_columns, element_columns, condition, windows } = spec;
     let read = &rows.columns[*column];
@@ -188,6 +211,11 @@ fn unnest(terms: &mut Terms, rows: &mut Branch, spec: &UnnestSpec, output: &Sche
     // The windows are keys of the only consumer, so the comparison of its keys tells whether the copies are the same.
     if windows.is_some() {
         return Ok(());
+    }
+    if let Some(condition) = condition.as_ref().map(|condition| decode(condition, output)).transpose()?.filter(can_fail)
+    {
+        let value = terms.value(&condition, &rows.columns, &mut VolatileCalls::new())?;
+        require_same_failures(terms, rows, [&value]);
     }
     let condition = condition.as_ref().map(|condition| term_of(terms, condition, output, &rows.columns)).transpose()?;
     rows.origin = terms.named("elements", condition.into_iter().chain([elements]));
@@ -220,6 +248,7 @@ fn call(
         rows.difference = rows.difference.take().or_else(|| changed_function(old?, graph, call.function));
     }
     require_success(terms, rows, &columns[spec.input_columns.len()..]);
+    require_same_failures(terms, rows, &columns[spec.input_columns.len()..]);
     rows.columns = columns;
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use arrow_schema::{DataType, Field};
+use weir_connector_kinds::formats::only_accepts_more;
 use weir_functions::types;
 use weir_sql::UID_ALIAS;
 use weir_types::connector::{OptionEffect, RECORDED_IDENTITY, TableRelation};
@@ -74,18 +75,18 @@ pub(crate) fn required_columns(scan: &SourceSpec) -> BTreeSet<String> {
 }
 
 /// Returns why two scans of one table can produce different rows, or different values in a column that both read.
-pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec) -> Option<String> {
+/// `is_in_group` is set if malformed records have been counted instead of failing the job.
+pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec, is_in_group: bool) -> Option<String> {
     if old.connector.is_halted() && !new.connector.is_halted() {
         return Some(format!("table {} is copied again", new.table));
     }
-    let has_skipped = old.connector.error_mode() != ErrorMode::Fail;
-    // A malformed record would have failed the old version, so ignoring such records changes no past row.
-    if !has_skipped && !ignores_parse_errors(&old.connector) && ignores_parse_errors(&new.connector) {
-        let mut strict = new.clone();
-        strict.connector.options.retain(|key, _| !key.ends_with(IGNORE_PARSE_ERRORS));
-        let mut old = old.clone();
-        old.connector.options.retain(|key, _| !key.ends_with(IGNORE_PARSE_ERRORS));
-        return changed_scan(&old, &strict);
+    let has_skipped = is_in_group || old.connector.error_mode() != ErrorMode::Fail;
+    // A malformed record would have failed the old version, so accepting such records changes no past row.
+    if !has_skipped
+        && !ignores_parse_errors(&old.connector)
+        && let Some(as_strict) = without_new_tolerance(&old.connector, new)
+    {
+        return changed_scan(old, &as_strict, false);
     }
     let table = &new.table;
     let connector = &new.connector;
@@ -115,6 +116,18 @@ pub(crate) fn changed_scan(old: &SourceSpec, new: &SourceSpec) -> Option<String>
     }
     (required_columns(old) != required_columns(new))
         .then(|| format!("table {table} ignores parse errors, and other columns of it are read"))
+}
+
+/// Returns `new` with the old value of an option that now accepts more records, or `None` if it has no such option.
+fn without_new_tolerance(old: &ConnectorSpec, new: &SourceSpec) -> Option<SourceSpec> {
+    let key = old.options.keys().chain(new.connector.options.keys()).find(|key| {
+        let [before, after] = [old, &new.connector].map(|table| table.text(key));
+        before != after && only_accepts_more(key, before, after)
+    })?;
+    let mut scan = new.clone();
+    scan.connector.options.remove(key);
+    scan.connector.options.extend(old.options.get(key).map(|value| (key.clone(), value.clone())));
+    Some(scan)
 }
 
 fn reads_alike(old: &DataType, new: &DataType, depends_on_width: bool) -> bool {

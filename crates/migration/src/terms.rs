@@ -63,6 +63,8 @@ pub(crate) struct Terms {
     pub(crate) skips_failed_rows: bool,
     /// Whether the old version has skipped the rows on which it failed.
     pub(crate) has_skipped_rows: bool,
+    /// Whether the old version has counted these rows in state instead. See [`crate::failed_rows`].
+    pub(crate) counts_failed_rows: bool,
 }
 
 impl Terms {

@@ -15,7 +15,7 @@ const SUMS: &str = "SELECT k, SUM(v) s FROM t GROUP BY k";
 const WINDOWS: &str = "SELECT k, COUNT(*) n FROM TABLE(TUMBLE(TABLE t, DESCRIPTOR(ts), INTERVAL '1' HOUR))
     GROUP BY window_start, window_end, k";
 
-fn version(script: &str, number: usize, context: &PlanContext) -> JobGraph {
+pub(crate) fn version(script: &str, number: usize, context: &PlanContext) -> JobGraph {
     let script: String = script.split(['[', ']']).map(|part| part.split('|').nth(number).unwrap_or(part)).collect();
     plan(&script, context).unwrap_or_else(|error| panic!("{script}: {error}")).graph.unwrap()
 }
@@ -151,6 +151,26 @@ fn stored_rows_are_matched_by_their_origin() {
             "rebuilt: its input is new or has changed; other results",
         ),
     ]);
+}
+
+#[test]
+fn an_option_that_only_accepts_malformed_records_keeps_the_state() {
+    for (options, changed) in [
+        ("'csv' [|, 'csv.null-markers' = 'NA', 'csv.date-order' = 'DMY', 'csv.decimal-separator' = '.']", None),
+        ("'csv', 'csv.null-markers' = '[-|-;NA]'", None),
+        ("'raw' [|, 'raw.ignore-parse-errors' = 'true']", None),
+        ("'csv', 'csv.null-markers' = '[-|NA]'", Some("csv.null-markers")),
+        ("'csv', 'csv.date-order' = '[DMY|MDY]'", Some("csv.date-order")),
+        ("'csv' [|, 'csv.decimal-separator' = ',']", Some("csv.decimal-separator")),
+        ("'raw' [|, 'raw.charset' = 'windows-1252']", Some("raw.charset")),
+        ("'csv', 'csv.ignore-parse-errors' = 'true' [|, 'csv.date-order' = 'DMY']", Some("csv.date-order")),
+    ] {
+        let table = format!(
+            "CREATE TABLE t (v INT) WITH ('connector' = 'stream-store', 'stream' = 't', 'format' = {options});"
+        );
+        let rebuilt = changed.map(|key| format!("rebuilt: the option '{key}' of table t has changed; other results"));
+        assert_eq!(verdicts(&table, "SELECT v, COUNT(*) n FROM t GROUP BY v"), rebuilt.as_deref().unwrap_or("kept"));
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@
 
 mod catalog;
 mod functions;
+mod index;
 mod names;
 mod objects;
 mod oids;
@@ -21,6 +22,7 @@ mod tests;
 mod types;
 
 pub use catalog::{POSTGRES_VERSION, POSTGRES_VERSION_NUMBER, SystemCatalog};
+pub use index::{Index, IndexColumn, IndexLayout, KeyRange};
 pub use oids::table_oid;
-pub use session::{Session, TableDescription};
+pub use session::{IndexDescription, Session, TableDescription};
 pub use table::{Column, MemoryTable, RowSource, Table};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use weir_pg_types::strings::quote_identifier;
 
-use crate::{Column, Session, TableDescription, oids, system_relations};
+use crate::{Column, IndexColumn, IndexDescription, Session, TableDescription, oids, system_relations};
 
 pub(crate) const CATALOG_SCHEMA: &str = "pg_catalog";
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
@@ -18,8 +18,7 @@ pub(crate) const SYSTEM_ROLE: &str = "weir";
 pub(crate) enum RelationKind {
     Table,
     View,
-    /// The index of the primary key of the table with this id. Its description has the columns of the key, and their
-    /// positions in the table.
+    /// An index of the table with this id. Its description has the columns of the index.
     Index(u32),
 }
 
@@ -28,6 +27,8 @@ pub(crate) struct Relation {
     pub(crate) oid: u32,
     pub(crate) kind: RelationKind,
     pub(crate) description: TableDescription,
+    /// For an index: the places of its columns in the table, and their orders.
+    pub(crate) index_columns: Vec<IndexColumn>,
 }
 
 impl Relation {
@@ -62,7 +63,13 @@ impl Relation {
     }
 
     pub(crate) fn has_index(&self) -> bool {
-        self.kind == RelationKind::Table && !self.description.primary_key.is_empty()
+        let TableDescription { primary_key, indexes, .. } = &self.description;
+        self.kind == RelationKind::Table && !(primary_key.is_empty() && indexes.is_empty())
+    }
+
+    /// Returns whether this is the index of a primary key.
+    pub(crate) fn is_primary_index(&self) -> bool {
+        matches!(self.kind, RelationKind::Index(_)) && !self.description.primary_key.is_empty()
     }
 
     /// Returns the defining query in the form of `pg_get_viewdef`, whose semicolon `pg_dump` requires.
@@ -70,18 +77,29 @@ impl Relation {
         Some(format!(" {};", self.description.definition.as_ref()?.trim().trim_end_matches(';')))
     }
 
-    fn primary_key_index(&self) -> Self {
+    fn primary_key_index(&self) -> Option<Self> {
+        let TableDescription { schema, name, primary_key, .. } = &self.description;
+        let columns = primary_key.iter().copied().map(IndexColumn::ascending).collect();
+        // The table is stored in this order, so the index takes no space.
+        let mut index = self.index(&IndexDescription { name: format!("{name}_pkey"), columns, size_bytes: Some(0) });
+        index.oid = oids::index_oid(schema, name);
+        index.description.primary_key.clone_from(primary_key);
+        (!primary_key.is_empty()).then_some(index)
+    }
+
+    fn index(&self, index: &IndexDescription) -> Self {
         let table = &self.description;
         let description = TableDescription {
             schema: table.schema.clone(),
-            name: format!("{}_pkey", table.name),
+            name: index.name.clone(),
             owner: table.owner.clone(),
-            columns: table.primary_key.iter().map(|position| table.columns[*position].clone()).collect(),
-            primary_key: table.primary_key.clone(),
+            columns: index.columns.iter().map(|column| table.columns[column.position].clone()).collect(),
             row_estimate: table.row_estimate,
+            size_bytes: index.size_bytes,
             ..TableDescription::default()
         };
-        Self { oid: oids::index_oid(&table.schema, &table.name), kind: RelationKind::Index(self.oid), description }
+        let oid = oids::secondary_index_oid(&table.schema, &table.name, &index.name);
+        Self { oid, kind: RelationKind::Index(self.oid), description, index_columns: index.columns.clone() }
     }
 }
 
@@ -101,7 +119,7 @@ pub(crate) struct Constraint {
 pub(crate) struct Objects {
     pub(crate) schemas: BTreeMap<u32, String>,
     pub(crate) roles: BTreeMap<u32, String>,
-    /// The tables and views of Weir, each followed by its index.
+    /// The tables and views of Weir, each followed by its indexes.
     pub(crate) relations: Vec<Relation>,
     positions: HashMap<u32, usize>,
     pub(crate) constraints: BTreeMap<u32, Constraint>,
@@ -130,13 +148,14 @@ impl Objects {
     fn add_table(&mut self, description: TableDescription) {
         let oid = oids::table_oid(&description.schema, &description.name);
         let kind = if description.is_view { RelationKind::View } else { RelationKind::Table };
-        let table = Relation { oid, kind, description };
-        let index = table.has_index().then(|| table.primary_key_index());
+        let table = Relation { oid, kind, description, index_columns: Vec::new() };
+        let index = table.primary_key_index();
+        let secondary: Vec<_> = table.description.indexes.iter().map(|index| table.index(index)).collect();
         if kind == RelationKind::Table {
             self.add_constraints(&table, index.as_ref());
         }
         self.relations.push(table);
-        self.relations.extend(index);
+        self.relations.extend(index.into_iter().chain(secondary));
     }
 
     fn add_constraints(&mut self, table: &Relation, index: Option<&Relation>) {
@@ -175,9 +194,14 @@ impl Objects {
         self.relations.iter().filter(move |relation| relation.kind == kind)
     }
 
-    /// Returns each table that has a primary key, with its index.
+    /// Returns each index, after its table.
     pub(crate) fn indexes(&self) -> impl Iterator<Item = (&Relation, &Relation)> {
         self.relations.iter().filter_map(|index| Some((self.indexed_table(index)?, index)))
+    }
+
+    /// Returns each table that has a primary key, with the index of that key.
+    pub(crate) fn primary_keys(&self) -> impl Iterator<Item = (&Relation, &Relation)> {
+        self.indexes().filter(|(_, index)| index.is_primary_index())
     }
 
     pub(crate) fn indexed_table(&self, index: &Relation) -> Option<&Relation> {
@@ -194,7 +218,7 @@ impl Objects {
     pub(crate) fn relation_named(&self, schema: &str, name: &str) -> Option<&Relation> {
         system_relations::named(schema, name)
             .or_else(|| self.relation(oids::table_oid(schema, name)))
-            .or_else(|| self.relation(oids::index_oid(schema, name.strip_suffix("_pkey")?)))
+            .or_else(|| self.indexes().map(|(_, index)| index).find(|index| index.full_name() == (schema, name)))
             .filter(|relation| relation.full_name() == (schema, name))
     }
 
@@ -205,5 +229,16 @@ impl Objects {
 
 /// Returns the statement that would create an index on the table with the SQL name `table`.
 pub(crate) fn index_definition(index: &Relation, table: &str) -> String {
-    format!("CREATE UNIQUE INDEX {} ON {table} USING btree ({})", quote_identifier(index.name()), index.column_list())
+    let describe = |(column, order): (&Column, &IndexColumn)| {
+        let suffix = match (order.is_descending, order.has_nulls_first) {
+            (false, false) => "",
+            (false, true) => " NULLS FIRST",
+            (true, true) => " DESC",
+            (true, false) => " DESC NULLS LAST",
+        };
+        format!("{}{suffix}", quote_identifier(&column.name))
+    };
+    let columns: Vec<String> = index.columns().iter().zip(&index.index_columns).map(describe).collect();
+    let unique = if index.is_primary_index() { "UNIQUE " } else { "" };
+    format!("CREATE {unique}INDEX {} ON {table} USING btree ({})", quote_identifier(index.name()), columns.join(", "))
 }

@@ -35,6 +35,10 @@ pub(crate) fn index_oid(schema: &str, table: &str) -> u32 {
     hashed(&["index", schema, table])
 }
 
+pub(crate) fn secondary_index_oid(schema: &str, table: &str, index: &str) -> u32 {
+    hashed(&["index", schema, table, index])
+}
+
 pub(crate) fn primary_key_oid(schema: &str, table: &str) -> u32 {
     hashed(&["primary key", schema, table])
 }

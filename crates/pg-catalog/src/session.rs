@@ -2,7 +2,7 @@
 
 use weir_pg_types::Result;
 
-use crate::Column;
+use crate::{Column, IndexColumn};
 
 /// The session in which a statement runs. A method is called only if the statement needs its result.
 pub trait Session: Send + Sync {
@@ -50,6 +50,8 @@ pub struct TableDescription {
     pub columns: Vec<Column>,
     /// The positions of the columns of the primary key, or none.
     pub primary_key: Vec<usize>,
+    /// The indexes other than that of the primary key.
+    pub indexes: Vec<IndexDescription>,
     /// The approximate number of rows, if it is known.
     pub row_estimate: Option<u64>,
     /// The approximate size, if it is known.
@@ -58,4 +60,15 @@ pub struct TableDescription {
     pub definition: Option<String>,
     /// Whether this is a plain view, which stores no rows.
     pub is_view: bool,
+}
+
+/// A secondary index as the system catalogs describe it.
+#[derive(Clone, Debug)]
+pub struct IndexDescription {
+    /// The name, without its schema.
+    pub name: String,
+    /// The columns.
+    pub columns: Vec<IndexColumn>,
+    /// The size, or `None` while the index is being built.
+    pub size_bytes: Option<u64>,
 }

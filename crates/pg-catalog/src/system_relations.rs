@@ -35,7 +35,8 @@ fn parse_relation(paragraph: &str) -> Option<Relation> {
     let columns = words.map(parse_column).collect::<Option<_>>()?;
     let owner = SYSTEM_ROLE.to_owned();
     let description = TableDescription { schema, name, owner, columns, is_view, ..TableDescription::default() };
-    Some(Relation { oid, kind: if is_view { RelationKind::View } else { RelationKind::Table }, description })
+    let kind = if is_view { RelationKind::View } else { RelationKind::Table };
+    Some(Relation { oid, kind, description, index_columns: Vec::new() })
 }
 
 fn parse_column(word: &str) -> Option<Column> {

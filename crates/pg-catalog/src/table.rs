@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use weir_pg_types::{Datum, Modifier, Result, Type};
 
+use crate::Index;
+
 const BATCH_ROWS: usize = 1024;
 
 /// A column of a table.
@@ -55,15 +57,9 @@ pub trait Table: Send + Sync {
     /// Reads these columns of all rows.
     fn scan(self: Arc<Self>, columns: &[usize]) -> Result<Box<dyn RowSource>>;
 
-    /// Returns the positions of the columns by which [`Table::lookup`] finds rows, or none.
-    fn index_columns(&self) -> &[usize] {
+    /// Returns the orders in which ranges of rows can be read.
+    fn indexes(&self) -> &[Arc<dyn Index>] {
         &[]
-    }
-
-    /// Reads these columns of at least the rows that have one of the `keys`, each row once. A key has a value for each of the
-    /// [`Table::index_columns`].
-    fn lookup(self: Arc<Self>, columns: &[usize], _keys: &[Vec<Datum>]) -> Result<Box<dyn RowSource>> {
-        self.scan(columns)
     }
 }
 

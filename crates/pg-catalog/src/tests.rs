@@ -42,6 +42,7 @@ impl Session for Shop {
                 Column::new("tags", Type::array(Type::TEXT)),
             ],
             primary_key: vec![0],
+            indexes: Vec::new(),
             row_estimate: Some(3),
             size_bytes: Some(100),
             definition: Some("SELECT 1".to_owned()),

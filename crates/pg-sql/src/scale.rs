@@ -206,7 +206,7 @@ impl Scales {
             }
             // Each round can add digits.
             Relation::RecursiveUnion { .. }
-            | Relation::Lookup { .. }
+            | Relation::IndexScan { .. }
             | Relation::Cache { .. }
             | Relation::HashJoin { .. }
             | Relation::TopSort { .. } => {}

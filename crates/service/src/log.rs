@@ -31,7 +31,7 @@ pub struct LogConfig {
     pub dir: Option<PathBuf>,
     /// Name of the log file, which no other process may share; `<program>.log` by default.
     pub file: Option<String>,
-    /// What to log: `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,weir_replication=debug`. The
+    /// What to log: `error`, `warn`, `info`, `debug`, `trace`, or filters such as `info,weir_raft_log=debug`. The
     /// environment variable `WEIR_LOG` overrides it.
     #[serde(deserialize_with = "checked_level")]
     pub level: String,
@@ -96,9 +96,11 @@ fn directives(filter: &str) -> Result<String> {
         },
     });
     let read = read.collect::<Option<Vec<String>>>().map(|parts| parts.join(","));
+    // Configurations may name the module of the replicated log as release 0.2.0 did.
+    let read = read.map(|read| read.replace("weir_replication", "weir_raft_log"));
     read.filter(|read| !read.is_empty() && EnvFilter::try_new(read).is_ok()).ok_or_else(|| {
         Error::invalid(format!("{filter:?} is not a valid log filter")).with_hint(format!(
-            "Levels are {}; info,weir_replication=debug sets a different level for one module.",
+            "Levels are {}; info,weir_raft_log=debug sets a different level for one module.",
             LEVELS.join(", ")
         ))
     })
@@ -194,9 +196,9 @@ mod tests {
             ("WARNING", "warn"),
             (" Warn ", "warn"),
             ("off,", "off"),
-            ("weir_replication", "weir_replication"),
+            ("weir_raft_log", "weir_raft_log"),
             ("info,h2", "info,h2"),
-            ("info, weir_replication=warning", "info,weir_replication=warn"),
+            ("info, weir_replication=warning", "info,weir_raft_log=warn"),
             ("error,weir_store[append{partition=3}]=debug", "error,weir_store[append{partition=3}]=debug"),
         ] {
             assert_eq!(directives(filter).unwrap(), read, "{filter}");

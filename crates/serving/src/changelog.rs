@@ -33,13 +33,15 @@ pub(crate) async fn read(
         .tables(&scope, &[std::slice::from_ref(&changelog.table)])
         .await
         .map_err(weir_pg_types::Error::into_report)?;
-    let version = tables.tables.get(&changelog.table).and_then(|table| table.version(request.log_index));
+    let table = tables.tables.get(&changelog.table);
+    table.map(|table| scope.check_failure(table)).transpose().map_err(weir_pg_types::Error::into_report)?;
+    let version = table.and_then(|table| table.version(request.log_index));
     let version = version.ok_or_else(|| Error::not_found("the table does not exist"))??;
     let columns = changelog.columns_in(&version.definition);
     let columns = columns.ok_or_else(|| Error::new(Code::FailedPrecondition, "its columns or its key have changed").with_hint("Plan the reader again with `weir update JOB SCRIPT`, or with `weir resume JOB SCRIPT --from-now` if it is suspended."))?;
     let position = request.position.and_then(|position| position.parse().ok());
     let known = position.and_then(|position| engine.replica.store.version_at(namespace, version, position));
-    let reader = known.as_ref().map_or_else(|| version.scan(), |known| version.changes_since(known))?;
+    let reader = known.as_ref().map_or_else(|| version.scan(), |known| version.changes_since(known));
     let first =
         pb::ChangelogRecords { position: version.position.to_string(), is_copy: known.is_none(), ..Default::default() };
     let rest = stream::try_unfold((reader, changelog, columns), async |(mut reader, changelog, columns)| {

@@ -1,5 +1,7 @@
 //! The calls to the leading JobManager, which authorises sessions and executes all statements that change something.
 
+mod writes;
+
 use std::time::{Duration, Instant};
 
 use futures::TryStreamExt;
@@ -12,9 +14,12 @@ use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_proto::pb::client::v1::execute_reply::Event;
 use weir_types::access::{Rights, Secret};
 use weir_types::declared::Session;
-use weir_types::ids::SnapshotId;
+use weir_types::ids::{JobId, SnapshotId};
 use weir_types::materialized::TableSnapshot;
+use weir_types::refresh::RefreshStatus;
 use weir_types::{Code, Error, Result};
+
+pub(crate) use writes::WriteCall;
 
 /// How long a call waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,6 +45,15 @@ pub(crate) struct Grant {
     /// Whether any user of the cluster can have a token.
     pub(crate) has_users: bool,
     call: Streaming<pb::OpenTablesReply>,
+}
+
+/// A completed snapshot that a session has named.
+#[derive(Debug)]
+pub(crate) struct Savepoint {
+    pub(crate) snapshot: TableSnapshot,
+    /// The job that has taken it.
+    pub(crate) job: JobId,
+    pub(crate) owner: String,
 }
 
 /// The outcome of a statement that the leader has executed.
@@ -95,8 +109,22 @@ impl LeaderClient {
         }
     }
 
+    /// Returns how well each job with materialized tables keeps up with its input.
+    pub(crate) async fn refreshes(&self) -> Result<Vec<RefreshStatus>> {
+        let send = |mut client: ClientClient<Channel>, request| async move {
+            match client.list_refreshes(request).await {
+                // The leader is of an earlier release.
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Ok(Response::new(pb::ListRefreshesReply::default()))
+                }
+                reply => reply,
+            }
+        };
+        weir_proto::convert::all(self.call(&Login::Trusted, pb::ListRefreshesRequest {}, send).await?.jobs)
+    }
+
     /// Finds a completed snapshot of a namespace by its id or name.
-    pub(crate) async fn snapshot(&self, login: &Login, namespace: &str, name: &str) -> Result<TableSnapshot> {
+    pub(crate) async fn snapshot(&self, login: &Login, namespace: &str, name: &str) -> Result<Savepoint> {
         let request = pb::SnapshotRequest {
             snapshot: name.to_owned(),
             namespace: Some(namespace.to_owned()),
@@ -113,7 +141,8 @@ impl LeaderClient {
         }
         // The manifest of an imported snapshot keeps its original id.
         let id = SnapshotId::new(found.origin.map_or(found.id, |origin| origin.snapshot))?;
-        Ok(TableSnapshot { directory: found.directory, id: Some(id) })
+        let snapshot = TableSnapshot { directory: found.directory, id: Some(id) };
+        Ok(Savepoint { snapshot, job: JobId::new(found.job)?, owner: found.owner })
     }
 
     /// Executes a statement in Weir's own dialect. It must not be a query.
@@ -122,12 +151,14 @@ impl LeaderClient {
         login: &Login,
         namespace: &str,
         session: Session,
+        search_path: Vec<String>,
         statement: String,
     ) -> Result<Executed> {
         let request = pb::ExecuteRequest {
             request_id: uuid::Uuid::new_v4().simple().to_string(),
             statement,
             session: Some(session.into()),
+            search_path,
             namespace: namespace.to_owned(),
             ..Default::default()
         };

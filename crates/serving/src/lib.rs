@@ -1,7 +1,7 @@
 //! The query server, which answers queries over materialized tables.
 //!
 //! Each JobManager starts one as a child process, and tells it the newest completed snapshot of every table. The server
-//! copies the tables' state files into indexed local files, and reads them for PostgreSQL clients and for the
+//! copies the tables' state files into local files that are sorted by key, and reads them for PostgreSQL clients and for the
 //! JobManager's own clients.
 //!
 //! Invariants:
@@ -19,7 +19,7 @@ mod server;
 mod settings;
 mod sql;
 
-pub use replica::{CatalogChange, ViewDeclaration};
+pub use replica::ViewDeclaration;
 pub use server::run;
 pub use settings::{PostgresConfig, SETTINGS_VARIABLE, ServerSettings, TablesConfig};
-pub use weir_pg_sql::syntax::may_read_tables;
+pub use weir_pg_sql::syntax::{may_read_tables, may_write_tables};

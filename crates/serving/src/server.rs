@@ -2,6 +2,7 @@
 //!
 //! Standard input is the connection to the JobManager, and the process exits when that connection ends.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -10,8 +11,10 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::error::ArrowError;
 use arrow::ipc::writer::StreamWriter;
+use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde::de::DeserializeOwned;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
@@ -28,10 +31,11 @@ use weir_types::{Error, Result};
 
 use crate::error::StatementResult;
 use crate::leader::{LeaderClient, Login};
-use crate::replica::{Replica, RunStore};
+use crate::replica::{CatalogChanges, Replica, RunStore};
 use crate::settings::{SETTINGS_VARIABLE, ServerSettings};
 use crate::sql::session_settings::{SEARCH_PATH, TIME_ZONE};
-use crate::sql::{ArrowRows, Engine, Scope, routing, search_path_of};
+use crate::sql::write::CompletedWrite;
+use crate::sql::{ArrowRows, Condition, Engine, Scope, list_conditions, routing, search_path_of};
 use crate::{changelog, postgres};
 
 const PROGRAM: Program = Program { name: "weir-query-server", env_prefix: "WEIR_JOBMANAGER_", snapshot_events_max: 1 };
@@ -63,7 +67,7 @@ pub fn run() -> Result<()> {
     let secured = settings.security.open(&NodeName::JobManager(settings.member).into())?;
     secured.iter().for_each(|secured| secured.credentials().install());
     weir_storage::configure(&settings.storage);
-    let replica = Replica::new(RunStore::open(&settings.directory)?);
+    let replica = Replica::new(RunStore::open(&settings.directory, settings.tables.memory_bytes_max.0)?);
     let queries = runtime("query", workers, QUERY_THREADS_MAX, QUERY_NICENESS)?;
     let sessions = runtime("session", workers, BLOCKING_THREADS_MAX, 0)?;
     let served = sessions.block_on(async {
@@ -95,6 +99,8 @@ fn runtime(name: &str, workers: usize, blocking_threads: usize, niceness: i32) -
 
 async fn serve(engine: Arc<Engine>, settings: ServerSettings, secured: Option<Secured>) -> Result<()> {
     tokio::spawn(Arc::clone(&engine.replica).collect_garbage(settings.tables));
+    let follower = Arc::clone(&engine);
+    tokio::spawn(async move { follower.replica.follow_refreshes(&follower.leader).await });
     if settings.postgres.address.is_some() {
         let socket = io::stdout().as_fd().try_clone_to_owned().map_err(startup_error)?;
         let listener = child::inherited_listener(socket, secured).map_err(startup_error)?;
@@ -152,8 +158,17 @@ impl QueryServer for Service {
     type QueryStream = Replies;
 
     async fn query(&self, request: Request<pb::QueryRequest>) -> Result<Response<Replies>, Status> {
-        let started = Box::pin(self.start(request.into_inner())).await.map_err(|error| to_status(error.report()))?;
-        let Some((rows, warnings)) = started else { return Ok(Response::new(stream::empty().boxed())) };
+        let (rows, warnings) =
+            match Box::pin(self.start(request.into_inner())).await.map_err(|error| to_status(error.report()))? {
+                Started::Query(rows, warnings) => (*rows, warnings),
+                Started::Written(CompletedWrite { tag, row_count, warnings }) => {
+                    let rows = vec![serde_json::json!({ "affected rows": row_count }).to_string()];
+                    let done = client::StatementDone { text: tag + "\n", rows, warnings, session: None };
+                    let reply = client::ExecuteReply { event: Some(Event::Done(done)) };
+                    return Ok(Response::new(stream::iter([Ok(reply)]).boxed()));
+                }
+                Started::Nothing => return Ok(Response::new(stream::empty().boxed())),
+            };
         let mut job = client::StatementJob { is_query: true, is_endless: rows.is_endless(), ..Default::default() };
         let mut done = client::StatementDone::default();
         *(if job.is_endless { &mut job.warnings } else { &mut done.warnings }) = warnings;
@@ -172,13 +187,51 @@ impl QueryServer for Service {
         let replies = changelog::read(&self.engine, request.into_inner()).await.map_err(|error| to_status(&error))?;
         Ok(Response::new(replies.map_err(|error| to_status(&error)).boxed()))
     }
+
+    async fn await_indexes(&self, request: Request<pb::IndexesRequest>) -> Result<Response<pb::IndexesBuilt>, Status> {
+        let pb::IndexesRequest { namespace, table, log_index } = request.into_inner();
+        self.engine.replica.await_indexes(&namespace, &table, log_index).await.map_err(|error| to_status(&error))?;
+        Ok(Response::new(pb::IndexesBuilt {}))
+    }
+
+    async fn list_conditions(
+        &self,
+        request: Request<pb::ConditionsRequest>,
+    ) -> Result<Response<pb::TableConditions>, Status> {
+        let pb::ConditionsRequest { namespace, grants } = request.into_inner();
+        let rights = grants.try_into().map_err(|error| to_status(&error))?;
+        let scope = Scope::new(namespace, String::new(), Login::Trusted, rights, 0, self.engine.statement_timeout);
+        let encode = |(table, Condition { error, staleness, progress })| {
+            (table, pb::TableCondition { error: error.as_ref().map(Into::into), staleness, progress })
+        };
+        let tables = list_conditions(&self.engine.replica, &scope).into_iter().map(encode).collect();
+        Ok(Response::new(pb::TableConditions { tables }))
+    }
+}
+
+/// The outcome of the start of a statement.
+enum Started {
+    /// A query, with its warnings.
+    Query(Box<ArrowRows>, Vec<String>),
+    /// A write that has been committed.
+    Written(CompletedWrite),
+    /// The statement is for the planner of jobs.
+    Nothing,
 }
 
 impl Service {
-    /// Starts the query in `request`, unless the statement is for the planner of jobs. Returns its rows and warnings.
-    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Option<(ArrowRows, Vec<String>)>> {
-        let pb::QueryRequest { statement, namespace, database, time_zone, user, log_index, shadowed_tables, grants } =
-            request;
+    async fn start(&self, request: pb::QueryRequest) -> StatementResult<Started> {
+        let pb::QueryRequest {
+            statement,
+            namespace,
+            database,
+            time_zone,
+            user,
+            log_index,
+            shadowed_tables,
+            grants,
+            request_id,
+        } = request;
         let mut scope =
             Scope::new(namespace, user, Login::Trusted, grants.try_into()?, log_index, self.engine.statement_timeout);
         let settings = Arc::make_mut(&mut scope.settings);
@@ -187,10 +240,11 @@ impl Service {
             settings.set(TIME_ZONE, Some(TimeZone::parse_iso(&time_zone)?.name()))?;
         }
         let Some(mut plan) = routing::plan(&self.engine, &scope, &statement, &shadowed_tables).await? else {
-            return Ok(None);
+            let written = Box::pin(self.engine.write_at_once(scope, &statement, &shadowed_tables, request_id)).await?;
+            return Ok(written.map_or(Started::Nothing, Started::Written));
         };
         let warnings = std::mem::take(&mut plan.stale_tables);
-        Ok(Some((ArrowRows::start(plan, &self.engine, &scope), warnings)))
+        Ok(Started::Query(Box::new(ArrowRows::start(plan, &self.engine, &scope)), warnings))
     }
 }
 
@@ -199,25 +253,41 @@ type RemainingEvents = Option<(ArrowRows, client::StatementDone)>;
 
 async fn next_event(remaining: RemainingEvents) -> Result<Option<(Event, RemainingEvents)>> {
     let Some((mut rows, mut done)) = remaining else { return Ok(None) };
-    let Some(batch) = rows.next().await.map_err(weir_pg_types::Error::into_report)? else {
+    let Some((batch, warning)) = rows.next().await.map_err(weir_pg_types::Error::into_report)? else {
         done.warnings.extend(rows.warnings());
         return Ok(Some((Event::Done(done), None)));
     };
-    let event =
-        encode(&batch).map_err(|error| Error::internal("could not encode rows").with_detail(error.to_string()))?;
+    let event = encode(&batch, warning)
+        .map_err(|error| Error::internal("could not encode rows").with_detail(error.to_string()))?;
     Ok(Some((event, Some((rows, done)))))
 }
 
 fn announce(replica: &Arc<Replica>, changes: pb::TableChanges) -> Result<()> {
-    let changed = changes.changed_jobs.iter().map(|json| serde_json::from_slice(json)).collect::<Result<_, _>>();
-    let changed = changed.map_err(|error| Error::internal(error.to_string()))?;
-    let removed = changes.removed_jobs.into_iter().map(JobId::new).collect::<Result<Vec<_>>>()?;
-    replica.announce(changes.log_index, changed, &removed);
+    let pb::TableChanges { log_index, changed_jobs, removed_jobs, views, indexes } = changes;
+    let changes = CatalogChanges {
+        jobs: changed_jobs.iter().map(|json| from_json(json)).collect::<Result<_>>()?,
+        removed_jobs: removed_jobs.into_iter().map(JobId::new).collect::<Result<_>>()?,
+        views: lists_from_json(views)?,
+        indexes: lists_from_json(indexes)?,
+    };
+    replica.announce(log_index, changes);
     Ok(())
 }
 
-fn encode(batch: &RecordBatch) -> Result<Event, ArrowError> {
+fn lists_from_json<T: DeserializeOwned>(lists: BTreeMap<String, Bytes>) -> Result<BTreeMap<String, Vec<T>>> {
+    lists.into_iter().map(|(namespace, json)| Ok((namespace, from_json(&json)?))).collect()
+}
+
+fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
+    serde_json::from_slice(json).map_err(|error| Error::internal(error.to_string()))
+}
+
+fn encode(batch: &RecordBatch, warning: Option<String>) -> Result<Event, ArrowError> {
     let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref())?;
     writer.write(batch)?;
-    Ok(Event::Rows(client::ResultRows { arrow: writer.into_inner()?.into(), ..Default::default() }))
+    Ok(Event::Rows(client::ResultRows {
+        arrow: writer.into_inner()?.into(),
+        warnings: Vec::from_iter(warning),
+        ..Default::default()
+    }))
 }

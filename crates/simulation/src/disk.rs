@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::random::Random;
-use weir_replication::stepwise::{Files, OpenFile};
+use weir_raft_log::stepwise::{Files, OpenFile};
 
 const SECTOR_BYTES: usize = 512;
 

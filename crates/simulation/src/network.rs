@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::random::Random;
-use weir_replication::NodeId;
-use weir_replication::Transport;
+use weir_raft_log::NodeId;
+use weir_raft_log::Transport;
 
 /// Network fault rates in thousandths, and delays in ticks.
 #[derive(Clone, Copy, Default)]

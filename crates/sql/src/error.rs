@@ -66,10 +66,14 @@ pub(crate) fn syntax(error: ParserError, fallback: Location) -> Error {
     };
     let (message, location) = split_position(&text).unwrap_or((text.as_str(), fallback));
     let message = lower_first(message);
-    let late = message.ends_with("found: SYSTEM_TIME");
-    let error = invalid(location, message);
-    if late {
+    let error = invalid(location, &message);
+    if message.ends_with("found: SYSTEM_TIME") {
         error.with_hint("FOR SYSTEM_TIME AS OF must follow a table or view name: use CREATE VIEW for the subquery.")
+    } else if message
+        .strip_prefix("expected: ], found: ")
+        .is_some_and(|found| found != "EOF" && found.starts_with(char::is_alphanumeric))
+    {
+        error.with_hint("If the brackets enclose a name, write backticks in their place: `unit price`.")
     } else {
         error
     }

@@ -177,7 +177,10 @@ fn line(operator: &Operator, input: Option<&SchemaRef>) -> String {
         OperatorSpec::Pattern(pattern) => {
             format!("MatchRecognize({}){}", pattern::text(pattern), by(&pattern.keys, input))
         }
-        OperatorSpec::Call(_) | OperatorSpec::Join(_) | OperatorSpec::TemporalFilter(_) => {
+        OperatorSpec::Call(_)
+        | OperatorSpec::Conversion(_)
+        | OperatorSpec::Join(_)
+        | OperatorSpec::TemporalFilter(_) => {
             format!("{} [{}]", operator.name, columns(&operator.schema))
         }
         OperatorSpec::LookupJoin(join) => {
@@ -241,7 +244,7 @@ fn details(operator: &Operator, input: Option<&SchemaRef>) -> Vec<String> {
             details.extend(calc_details(&join.calc, &join.schema));
             details
         }
-        OperatorSpec::Unnest(_) => Vec::new(),
+        OperatorSpec::Unnest(_) | OperatorSpec::Conversion(_) => Vec::new(),
         OperatorSpec::Call(spec) => call_details(spec, input, &operator.schema),
         OperatorSpec::Sink(sink) => {
             sink.connector.shown().into_iter().map(|(key, value)| format!("{key}: {value}")).collect()
@@ -256,7 +259,7 @@ fn source_details(source: &SourceSpec, output: &SchemaRef) -> Vec<String> {
         .connector
         .shown()
         .into_iter()
-        .filter(|(key, _)| ![PUSHDOWN, ROW_FILTER, ROW_GROUP_FILTER].contains(key))
+        .filter(|(key, _)| ![PUSHDOWN.key(), ROW_FILTER.key(), ROW_GROUP_FILTER.key()].contains(key))
         .map(|(key, value)| format!("{key}: {value}"))
         .collect();
     details.push(format!("scan: {}", scan.join(", ")));

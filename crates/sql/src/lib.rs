@@ -51,29 +51,39 @@ mod show;
 // Single expressions, for the queries of the query server.
 mod flink_expression;
 
+// The definitions of the materialized tables that share a job.
+mod table_group;
+
 // The entry point, which plans a script statement by statement.
 mod planner;
 
 pub use explain::with_current_parallelism;
 pub use flink_expression::{FlinkExpression, flink_expression, is_flink_function};
 pub use optimize::Joins;
-pub use planner::dialects::flink_tables;
+pub use planner::dialects::earlier_rules;
 pub use planner::jobs::UID_ALIAS;
 pub use planner::limits::run as run_within_limits;
 pub use planner::materialized::{alter_script, materialized_definition, use_statement};
 pub use planner::replication::replication_statement;
-pub use planner::{PlanContext, PlanStep, Planned, Presentation, TableUse, plan, plan_step};
+pub use planner::{PlanContext, PlanStep, Planned, Presentation, Removal, TableUse, plan, plan_step};
 pub use relations::text::text as expression_text;
 pub use settings::names as setting_names;
 pub use settings::{
-    AGGREGATE_STATE, APPLY_DIGEST, Fixtures, KEYLESS_TABLES, LEGACY_TYPES, PERCENTILE_PUSHDOWN, RESTORE_PATHS,
-    RestoreOptions, TEMPORAL_FILTERS, UPSERT_TABLES, VIEW_TIME_ZONE, WINDOW_ASSIGNER, WORKING_DIRECTORY,
+    AGGREGATE_STATE, APPLY_DIGEST, Fixtures, KEYLESS_TABLES, LEGACY_TYPES, LOCAL_TIME_ZONE, PERCENTILE_PUSHDOWN,
+    RESTORE_PATHS, RestoreOptions, TEMPORAL_FILTERS, UPSERT_TABLES, VIEW_TIME_ZONE, WINDOW_ASSIGNER, WORKING_DIRECTORY,
 };
 pub use syntax::assignments::{assigned_settings, check_tokens};
 pub use syntax::comments::block_comment_length;
+pub use syntax::definition::{DEFINITION_SETTINGS, DefinitionChange, NewTable, NewTables, TableDefinition};
+pub use syntax::dialect::Rules;
+pub use syntax::indexes::IndexStatement;
 pub use syntax::jobs::JobStatement;
 pub use syntax::masking::without_secrets;
-pub use syntax::materialized::{DefinitionText, TableAction, TableStatement};
+pub use syntax::materialized::{TableAction, TableStatement};
 pub use syntax::normal_form::significant_tokens;
 pub use syntax::parameters::bind_parameters;
+pub use syntax::references::CatalogueNames;
+pub use syntax::view::{POSTGRES_VIEW, QUERY_ONLY_VIEW};
+pub use syntax::writable::writable_table;
+pub use table_group::TableGroup;
 pub use tables::inferred::{FileSchemas, inferred_type};

@@ -1,11 +1,14 @@
 //! Plans a script statement by statement. Declarations populate the catalog, and the INSERTs become one job.
 
 mod batch;
+mod dataflow;
 mod declare;
+mod dependencies;
 mod describe;
 pub(crate) mod dialects;
 mod expected_rows;
 mod functions;
+mod groups;
 mod inherited;
 mod job_control;
 pub(crate) mod jobs;
@@ -14,8 +17,10 @@ pub(crate) mod materialized;
 mod presentation;
 pub(crate) mod replication;
 mod staging;
+mod start_mode;
 mod table_use;
 mod warnings;
+mod writable;
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +58,7 @@ use crate::syntax::{
 };
 use crate::tables::inferred::{FileSchemas, SchemaRequest, with_warnings};
 use crate::tables::{Catalog, Entry};
+pub use dependencies::Removal;
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
 pub use presentation::Presentation;
@@ -71,9 +77,11 @@ pub struct PlanContext {
     pub catalogue: Vec<Declaration>,
     /// The materialized tables of the namespace.
     pub materialized_tables: Vec<MaterializedTable>,
-    /// The materialized tables that exist with Flink's rules, in the namespace or in the snapshot to restore. See
-    /// [`crate::flink_tables`].
-    pub flink_tables: BTreeSet<String>,
+    /// The names of those that are writable.
+    pub writable_tables: BTreeSet<String>,
+    /// The materialized tables that exist with earlier rules, in the namespace or in the snapshot to restore. See
+    /// [`crate::earlier_rules`].
+    pub earlier_rules: BTreeMap<String, crate::Rules>,
     /// The beginning of the names of the streams through which jobs read them.
     pub changelog_prefix: String,
     /// The state of the SQL shell session, if the script is a statement from the shell.
@@ -137,6 +145,8 @@ pub struct Planned {
     pub session: Session,
     /// For a shell statement, the changes to the persistent declarations.
     pub changes: Vec<DeclarationChange>,
+    /// For a shell statement, the rest of a `DROP`.
+    pub removal: Removal,
     /// The tables for which `changes` stores options, in a definition or in the hint of a view.
     pub stored_tables: Vec<TableUse>,
     /// The tables whose options the script adds to `session`. The session does not record where `LIKE` found an option,
@@ -197,7 +207,9 @@ pub fn plan_step(script: &str, context: &PlanContext) -> Result<PlanStep> {
             Some(SchemaRequest { connector, option_sources }) => {
                 Ok(PlanStep::NeedsSchema(TableUse { connector, option_sources }))
             }
-            None => Ok(PlanStep::Done(Box::new(planned.map_err(|error| with_warnings(error, &context.file_schemas))?))),
+            None => Ok(PlanStep::Done(Box::new(
+                planned.map_err(|error| with_warnings(error, script, &context.file_schemas))?,
+            ))),
         }
     })
 }
@@ -224,8 +236,13 @@ fn plan_after(
     let database = places.current().to_owned();
     let mut own = script::parse(script, places)?;
     materialized::resolve_replacement(&mut own, context);
+    groups::resolve_creation(&mut own, context)?;
+    dependencies::resolve_renaming(&mut own, context);
+    let removal = Removal { tables: Vec::new(), cascades: dependencies::cascades(script, &own, context)? };
+    let private = dependencies::private_names(&own, context);
     let count = own.len();
     let job_statement = job_control::statement(&own, context)?;
+    let group = groups::group_of(&own)?;
     let mut statements = inherited.statements();
     let before = statements.len();
     for statement in temporary::resolve(own) {
@@ -237,20 +254,17 @@ fn plan_after(
     legacy::mark(&mut statements, [context.overrides.get(LEGACY_TYPES), at_first, context.defaults.get(LEGACY_TYPES)]);
     let built_upon = table_like::built_upon(&statements);
     let own = statements.split_off(before);
-    let mut planner = Planner { built_upon, ..Planner::new(context)? };
+    let mut planner = Planner { built_upon, removal, private, group, ..Planner::new(context)? };
     planner.catalog.inference.schemas.clone_from(&context.file_schemas);
     planner.catalog.inference.request = Rc::clone(request);
     planner.catalog.functions.resolver.clone_from(&context.functions);
     planner.inherit_materialized()?;
-    planner.inherit(&inherited, statements);
-    inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
-    for Statement { location, mut kind, hints } in own {
-        kind.each_expression(&mut |expr| {
-            malformed_pattern(expr).into_iter().for_each(|said| planner.catalog.remark(said))
-        });
-        planner.catalog.hints = hints;
-        planner.statement(&kind, location)?;
-        all_taken(&planner.catalog.hints)?;
+    if planner.group.is_some() {
+        planner.bind_group(&inherited, statements, own)?;
+    } else {
+        planner.inherit(&inherited, statements);
+        inherited.remarks.into_iter().for_each(|remark| planner.catalog.remark(remark));
+        own.into_iter().try_for_each(|mut statement| planner.own_statement(&mut statement))?;
     }
     planner.check_replication_is_alone()?;
     planner.share_materialized_rows();
@@ -282,6 +296,14 @@ struct Planner<'a> {
     replication: Option<Replication>,
     /// The materialized tables that the script creates, each with its `FRESHNESS` in milliseconds.
     freshness: BTreeMap<String, Option<u64>>,
+    /// See [`Planned::removal`].
+    removal: Removal,
+    /// See [`dependencies::private_names`].
+    private: BTreeSet<String>,
+    /// See [`weir_types::graph::JobOptions::table_group`].
+    group: Option<String>,
+    /// The tables of that group that have been lowered so far.
+    group_dataflow: RefCell<Option<dataflow::Dataflow>>,
 }
 
 impl<'a> Planner<'a> {
@@ -304,6 +326,10 @@ impl<'a> Planner<'a> {
             weighed: RefCell::default(),
             replication: None,
             freshness: BTreeMap::new(),
+            removal: Removal::default(),
+            private: BTreeSet::new(),
+            group: None,
+            group_dataflow: RefCell::default(),
         })
     }
 
@@ -311,8 +337,20 @@ impl<'a> Planner<'a> {
         &self.settings.options.local_time_zone
     }
 
+    /// Plans a statement of the script itself.
+    fn own_statement(&mut self, Statement { location, kind, hints }: &mut Statement) -> Result<()> {
+        let dialect = kind.dialect();
+        kind.each_expression(&mut |expr| {
+            malformed_pattern(expr, dialect).into_iter().for_each(|said| self.catalog.remark(said))
+        });
+        self.catalog.hints.clone_from(hints);
+        self.statement(kind, *location)?;
+        all_taken(&self.catalog.hints)
+    }
+
     fn statement(&mut self, statement: &StatementKind, at: Location) -> Result<()> {
         budget::check();
+        self.catalog.take_inputs();
         self.catalog.inference.working_directory.clone_from(&self.settings.working_directory);
         self.catalog.is_batch = self.settings.is_batch;
         self.catalog.replacements.fixtures.clone_from(&self.settings.fixtures);
@@ -334,7 +372,7 @@ impl<'a> Planner<'a> {
             }
             StatementKind::AddJar(path) => self.add_jar(path, at)?,
             StatementKind::RemoveJar(path) => self.remove_jar(path, at)?,
-            StatementKind::Nothing | StatementKind::Job(_) => {}
+            StatementKind::Nothing | StatementKind::Cascade | StatementKind::Job(_) => {}
             StatementKind::AlterTable(alter) => self.alter_table(alter, at)?,
             StatementKind::RenameView { from, to } => self.rename_view(from, to)?,
             StatementKind::Swap(name) => self.swap(name),
@@ -421,6 +459,10 @@ impl<'a> Planner<'a> {
         }
         let declared = table;
         let mut table = self.catalog.replacements.sink(&declared)?;
+        if let Some((action, at)) = insert.on_conflict {
+            declared.check_has_conflicts(at)?;
+            Arc::make_mut(&mut table).on_conflict = action;
+        }
         let query = self.written_query(&insert.query, insert.location)?;
         let indices = table.writable();
         let writable: Vec<&Column> = indices.iter().map(|index| &declared.columns[*index]).collect();
@@ -490,6 +532,7 @@ impl<'a> Planner<'a> {
             batch::mark_static_partition(&mut table, insert, &columns, &exprs)?;
         }
         let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
+        let rel = crate::query::unseen_deletes::forward(&rel, &table);
         Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 
@@ -600,6 +643,7 @@ impl<'a> Planner<'a> {
             weighed: self.weighed.take(),
             session,
             changes,
+            removal: self.removal,
         })
     }
 }

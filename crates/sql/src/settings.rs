@@ -115,6 +115,9 @@ const DML_SYNC: &str = "table.dml-sync";
 /// truncated.
 pub const LEGACY_TYPES: &str = "table.legacy-types";
 
+/// The option for the session time zone.
+pub const LOCAL_TIME_ZONE: &str = "table.local-time-zone";
+
 /// The option that replaces the session time zone in materialized views. The query server sets it to a client's `TimeZone`.
 pub const VIEW_TIME_ZONE: &str = "table.materialized-view.time-zone";
 
@@ -192,7 +195,7 @@ const TEXTS: &[TextKey] = &[
     ("execution.checkpointing.mode", "'EXACTLY_ONCE' or 'AT_LEAST_ONCE'", |_, value| {
         is_one_of(&value.replace('-', "_"), &["EXACTLY_ONCE", "AT_LEAST_ONCE"])
     }),
-    ("table.local-time-zone", "an IANA name such as 'Europe/Berlin'", |settings, value| {
+    (LOCAL_TIME_ZONE, "an IANA name such as 'Europe/Berlin'", |settings, value| {
         let zone = if value == "default" { "UTC" } else { value };
         settings.options.local_time_zone = weir_functions::time::zone(zone)?.name().to_owned();
         Some(())
@@ -319,6 +322,9 @@ const TEXTS: &[TextKey] = &[
         "'IGNORE': NOT NULL within a ROW, ARRAY or MAP is not checked",
         |_, value| is_one_of(value, &["IGNORE"]),
     ),
+    ("table.exec.sink.require-on-conflict", "'false': ON CONFLICT is optional", |_, value| {
+        is_one_of(value, &["false"])
+    }),
     (
         "table.exec.sink.type-length-enforcer",
         "'IGNORE'; CAST(x AS VARCHAR(n)) truncates a string, and CAST(x AS CHAR(n)) also pads it",

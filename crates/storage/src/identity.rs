@@ -7,15 +7,13 @@ use std::fmt;
 use std::str::FromStr;
 
 use weir_net::outbound::HostPolicy;
+use weir_types::connector::settings::CLOUD_IDENTITY;
 use weir_types::graph::ConnectorSpec;
 use weir_types::location::{Bucket, Provider};
 use weir_types::{Code, Error, Result};
 
 use crate::requests::{Requester, run};
 use crate::{StorageConfig, profiles};
-
-/// The option in which the JobManager stores the identity that a table may use. No script can set it.
-pub const IDENTITY_OPTION: &str = "$identity";
 
 /// A source of credentials on the servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +40,7 @@ impl CloudIdentity {
     /// # Errors
     /// `INVALID_ARGUMENT` if the stored name is malformed.
     pub fn of(table: &ConnectorSpec) -> Result<Option<Self>> {
-        table.text(IDENTITY_OPTION).map(str::parse).transpose()
+        table.text_setting(&CLOUD_IDENTITY).map(str::parse).transpose()
     }
 
     /// Returns the identity's current AWS keys. This call blocks.

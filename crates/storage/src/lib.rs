@@ -26,7 +26,7 @@ pub use weir_types::location::Location;
 
 pub use self::config::{StorageConfig, configure};
 pub use self::failure::io_error;
-pub use self::identity::{AwsKeys, CloudIdentity, IDENTITY_OPTION};
+pub use self::identity::{AwsKeys, CloudIdentity};
 pub use self::reader::{FileReader, ReadObserver};
 pub use self::storage::{Created, FileInfo, Listing, Storage};
 pub use self::threads::concurrently;

@@ -35,6 +35,9 @@ pub struct ChangelogStatus {
     /// The number of parts of each [large row](large_rows), by the hash of its key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parts: BTreeMap<u128, u32>,
+    /// In a write log, the hashes of the request ids of the last writes, each with its number of rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recent_writes: Vec<(u64, u64)>,
 }
 
 impl ChangelogStatus {

@@ -6,6 +6,7 @@ pub mod disk;
 pub mod duckdb;
 pub mod external;
 pub mod functions;
+pub mod http_service;
 pub mod issuer;
 pub mod kafka;
 pub mod kill;

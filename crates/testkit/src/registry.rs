@@ -13,6 +13,11 @@ use crate::programs::{Programs, installed, started};
 const PATH: &str = "/apis/ccompat/v6";
 const NAME: &str = "registry";
 
+/// Returns an interpreter with Confluent's client and serializers, or `None` if the test must be skipped.
+pub fn confluent_python() -> Option<PathBuf> {
+    Some(installed("confluent")?.join("bin/python"))
+}
+
 /// A running registry without schemas. It ends when it is dropped, or with the process.
 #[derive(Debug)]
 pub struct Registry {

@@ -7,7 +7,7 @@ use crate::graph::{ConnectorSpec, GroupAggregateSpec, JoinSpec, OverMode, OverSp
 
 /// The kinds of changes, in addition to inserts, that a stream can contain. Displayed as in Flink's plans:
 /// `[I,UB,UA,D]`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, serde::Serialize)]
 pub struct Changelog {
     /// `-U`: the old version of an updated row.
     pub update_before: bool,

@@ -8,6 +8,7 @@
 mod identity;
 mod option_spec;
 mod properties;
+pub mod settings;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,7 +47,8 @@ pub trait Connector: Send + Sync {
 
     /// Returns the kinds of changes that the table produces as a source.
     fn brings(&self, table: &ConnectorSpec) -> Changelog {
-        if table.has_change_format() && !table.is_upsert() { Changelog::ALL } else { Changelog::INSERTS }
+        let has_changes = self.descriptor().captures_changes || (table.has_change_format() && !table.is_upsert());
+        if has_changes { Changelog::ALL } else { Changelog::INSERTS }
     }
 
     /// Returns whether a single subtask must read the whole table, because the changes to one row may be spread over
@@ -94,6 +96,12 @@ pub trait Connector: Send + Sync {
     fn copy_start(&self, _scan: &SourceSpec, split: &SplitPosition) -> Result<SplitPosition> {
         let context = OffsetContext { log_id: split.context.log_id.clone(), ..OffsetContext::default() };
         Ok(SplitPosition { context, ..SplitPosition::new(split.split.clone(), 0, split.end) })
+    }
+
+    /// Returns the table with the options that make a new job start at the first record with `time_ms` or a later time, or
+    /// without a time after the last record. Returns `None` if the source cannot start there.
+    fn starting_at(&self, _table: &ConnectorSpec, _time_ms: Option<u64>) -> Option<ConnectorSpec> {
+        None
     }
 
     /// Returns whether a new job that captures the changes of a table first copies its rows.
@@ -180,6 +188,15 @@ pub trait Connector: Send + Sync {
     /// # Errors
     /// Why no job can use the table, and which option is the cause.
     fn check_usable(&self, _table: &ConnectorSpec) -> Result<(), Refusal> {
+        Ok(())
+    }
+
+    /// Checks the scan of a lookup join that [queries by key](Descriptor::queries_by_key). `keys` names the columns
+    /// whose values the join supplies.
+    ///
+    /// # Errors
+    /// Why the table cannot be queried in this way.
+    fn check_lookup(&self, _scan: &SourceSpec, _keys: &[&str]) -> Result<()> {
         Ok(())
     }
 
@@ -297,6 +314,8 @@ pub struct Descriptor {
     pub storage: SinkStorage,
     /// Whether tables can be used in lookup joins.
     pub lookup: bool,
+    /// Whether a lookup join requests the rows of its keys instead of loading the table.
+    pub queries_by_key: bool,
     /// Whether scans and lookups are queries to a database, which can evaluate conditions and describe its tables.
     pub queries_database: bool,
     /// Whether a table is a set of files, which a batch job can replace as a whole.
@@ -305,8 +324,8 @@ pub struct Descriptor {
     pub infers_columns: bool,
     /// The hint for a sink that is given updates and accepts only inserts, if the general one does not apply.
     pub upsert_hint: Option<&'static str>,
-    /// The internal option in which a sink needs the session's time zone.
-    pub time_zone_option: Option<&'static str>,
+    /// Whether a sink needs the [session's time zone](settings::SESSION_TIME_ZONE).
+    pub needs_time_zone: bool,
     /// Whether the source produces only the columns and nested fields that the query reads.
     pub projection_push_down: bool,
     /// Top-level integer columns on which `IN` filters are pushed into the source.
@@ -317,6 +336,8 @@ pub struct Descriptor {
     pub metadata_written: &'static [&'static str],
     /// The treatment of options in the style of Flink before 1.11.
     pub legacy_options: LegacyOptions,
+    /// A prefix that the options had in an earlier version of Flink's connector. The planner removes it.
+    pub former_prefix: Option<&'static str>,
     /// The supported record formats.
     pub formats: &'static [&'static Format],
     /// The prefixes of format options. If record keys have their own format, its options use the prefix `key.`.
@@ -361,16 +382,18 @@ impl Descriptor {
             captures_changes: false,
             storage: SinkStorage::Stored,
             lookup: false,
+            queries_by_key: false,
             queries_database: false,
             has_files: false,
             infers_columns: false,
             upsert_hint: None,
-            time_zone_option: None,
+            needs_time_zone: false,
             projection_push_down: false,
             filter_push_down: &[],
             metadata: &[],
             metadata_written: &[],
             legacy_options: LegacyOptions::PathAndFormat,
+            former_prefix: None,
             formats: &[],
             format_prefixes: &[""],
             is_upsert: false,
@@ -400,8 +423,14 @@ impl Descriptor {
 
     /// Returns the option that matches `key`.
     pub fn option(&self, key: &str) -> Option<&'static OptionSpec> {
+        let key = self.current_key(key);
         let mut own = self.options.iter().chain(self.common_options());
         own.find(|option| option.is_named(key)).or_else(|| self.of_format(key).map(|(_, option)| option))
+    }
+
+    /// Returns `key` without the [former prefix](Self::former_prefix).
+    pub fn current_key<'a>(&self, key: &'a str) -> &'a str {
+        self.former_prefix.and_then(|prefix| key.strip_prefix(prefix)).unwrap_or(key)
     }
 
     /// Returns the prefix and the format option that match `key`.
@@ -551,7 +580,10 @@ pub fn has_url_credentials(key: &str, value: &str) -> bool {
     let key = key.to_lowercase();
     let is_url = ["url", "urls", "uri", "endpoint"].iter().any(|suffix| key.ends_with(suffix));
     let has_bare_login = |address: &str| address.split_once('@').is_some_and(|(login, _)| !login.contains("://"));
-    has_login(value) || (is_url && (value.contains(['?', '#', '=']) || value.split(',').any(has_bare_login)))
+    // The path of a webhook, such as those of Slack, Teams and Discord, is its password.
+    let is_webhook = value.starts_with("http") && value.contains("hook");
+    has_login(value)
+        || (is_url && (is_webhook || value.contains(['?', '#', '=']) || value.split(',').any(has_bare_login)))
 }
 
 /// Returns whether `value` contains a URL with credentials, such as `https://name:password@host`. This is common for
@@ -627,7 +659,9 @@ mod tests {
     #[test]
     fn credentials_are_found_in_urls_but_not_in_paths_topics_or_brokers() {
         assert!(is_secret_key("properties.basic.auth.user.info"));
-        for value in ["u:p@host:1", "a:1,u:p@b", "http://host?access_token=p", "http://host#p"] {
+        for value in
+            ["u:p@host:1", "a:1,u:p@b", "http://host?access_token=p", "http://host#p", "https://hooks.example/p"]
+        {
             assert!(has_url_credentials("avro-confluent.url", value), "{value}");
             for key in ["path", "topic", "topic-pattern", "properties.bootstrap.servers"] {
                 assert!(!has_url_credentials(key, value), "{key}: {value}");

@@ -3,6 +3,7 @@
 //!
 //! A later release parses these statements again, as it does with users' scripts.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -56,6 +57,26 @@ pub struct Declaration {
     /// The current database at the time of the declaration. Unqualified table names in the statement are resolved in
     /// it.
     pub database: String,
+    /// The persistent objects that the statement names. Earlier releases did not record them.
+    #[serde(default)]
+    pub inputs: Inputs,
+}
+
+/// The objects to which the names in a definition refer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inputs {
+    /// The tables, views and materialized tables.
+    pub relations: BTreeSet<String>,
+    /// The user-defined functions, with their names as they were declared.
+    pub functions: BTreeSet<String>,
+}
+
+impl Inputs {
+    /// Adds the objects of `other`.
+    pub fn extend(&mut self, other: &Self) {
+        self.relations.extend(other.relations.iter().cloned());
+        self.functions.extend(other.functions.iter().cloned());
+    }
 }
 
 /// Omits the statement, which can contain secrets.
@@ -102,8 +123,13 @@ mod tests {
 
     #[test]
     fn debug_output_omits_the_statement() {
-        let table =
-            Declaration { kind: ObjectKind::Table, name: "t".into(), text: "sesame".into(), database: "d".into() };
+        let table = Declaration {
+            kind: ObjectKind::Table,
+            name: "t".into(),
+            text: "sesame".into(),
+            database: "d".into(),
+            inputs: Inputs::default(),
+        };
         assert_eq!(format!("{table:?}"), r#"Declaration { kind: Table, name: "t", database: "d", .. }"#);
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use arrow_schema::{DataType, Schema};
 use serde::{Deserialize, Serialize};
-use weir_time_zones::TimeZone;
+use weir_time_zones::Zone;
 
 use crate::graph::{JobGraph, JobOptions, Operator, OperatorSpec, OverMode, WatermarkSpec};
 use crate::ids::{OperatorId, SubtaskId, Term};
@@ -74,16 +74,16 @@ impl WatermarkSpec {
 
 /// The clock with which a source's event times are compared. Timestamps without a time zone show local time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EventClock(TimeZone);
+pub struct EventClock(Zone);
 
 impl EventClock {
     /// The clock for timestamps that denote instants.
-    pub const UTC: Self = Self(TimeZone::UTC);
+    pub const UTC: Self = Self(Zone::UTC);
 
     /// Returns the clock for the event-time column of `schema`.
     pub fn new(watermark: &WatermarkSpec, schema: &Schema, local_time_zone: &str) -> Self {
         match schema.fields().get(watermark.column).map(|field| field.data_type()) {
-            Some(DataType::Timestamp(_, None)) => TimeZone::named(local_time_zone).map_or(Self::UTC, Self),
+            Some(DataType::Timestamp(_, None)) => Zone::named(local_time_zone).map_or(Self::UTC, Self),
             _ => Self::UTC,
         }
     }
@@ -191,6 +191,7 @@ impl OperatorSpec {
             | Self::TemporalFilter(_)
             | Self::LookupJoin(_)
             | Self::Unnest(_)
+            | Self::Conversion(_)
             | Self::Call(_)
             | Self::Sink(_) => false,
         }

@@ -98,6 +98,8 @@ pub enum Skipped {
     UntilMs(i64),
     /// Those that a snapshot with this [`ListingState::barrier`] includes.
     BeforeBarrier(u64),
+    /// Those that no longer exist. A file that has changed is read as it is now.
+    Deleted,
 }
 
 impl ListingState {
@@ -124,8 +126,13 @@ impl ListingState {
             // A file has no watermark if the table had none when it was read.
             Some(Skipped::UntilMs(until_ms)) => end.watermark_ms > i64::MIN && end.watermark_ms <= until_ms,
             Some(Skipped::BeforeBarrier(barrier)) => end.barrier < barrier,
-            None => false,
+            Some(Skipped::Deleted) | None => false,
         }
+    }
+
+    /// Returns whether a replay with this state can do without a file that has been deleted or changed since `end`.
+    pub fn tolerates_loss(&self, end: FileEnd) -> bool {
+        self.skipped == Some(Skipped::Deleted) || self.skips(end)
     }
 
     /// Returns whether a replay with this state may start between the parts of a file that the `old` version has resumed.

@@ -26,9 +26,6 @@ pub const EXACTLY_ONCE: &str = "exactly-once";
 /// The [`DELIVERY_GUARANTEE`] for output that is visible immediately and is written again after a failure.
 pub const AT_LEAST_ONCE: &str = "at-least-once";
 
-/// The internal sink option that `INSERT OVERWRITE` sets to `true`. Table definitions cannot set it.
-pub const OVERWRITE: &str = "$overwrite";
-
 /// The internal job option of a batch job that should publish its files only when it has finished.
 pub const PUBLISHES_AT_END: &str = "execution.batch.publishes-at-end";
 
@@ -161,7 +158,7 @@ pub struct CommittedSink {
 impl CommittedSink {
     /// Returns whether the sink replaces the contents of its table.
     pub fn overwrites(&self) -> bool {
-        self.table.text(OVERWRITE).is_some()
+        self.table.has(&crate::connector::settings::OVERWRITE)
     }
 
     /// Returns the sinks in `graph` whose output is committed with snapshots.

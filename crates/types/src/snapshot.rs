@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::failed_rows::FailedRows;
 use crate::ids::{BarrierId, ChainId, OperatorUid, SnapshotId, SubtaskId, SubtaskIndex};
 use crate::key_range::KeyRange;
 use crate::split_state::SplitState;
@@ -311,8 +312,11 @@ pub struct SnapshotTimings {
 pub struct StateFile {
     /// The path relative to the snapshot's directory. It is a plain file name, prefixed with `../shared/` if other
     /// checkpoints of the job may also refer to the file. The file is written once, under a name that no other attempt
-    /// uses.
+    /// uses. If the file is in a pack, the path only identifies it, and stays the same when it moves to another pack.
     pub path: String,
+    /// The file's place in a pack, or `None` if it is stored at its own path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pack: Option<PackSlice>,
     /// The operator's state table.
     pub table: String,
     /// Length in bytes.
@@ -324,6 +328,12 @@ pub struct StateFile {
     /// Whether the rows are tombstones: the keys and map keys of removed rows that earlier files may contain.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes: bool,
+    /// Whether each tombstone removes all rows with its key hash. Files without a `level` do not record this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub erases: bool,
+    /// The merge level of the file's run. Only a file that has one can be reused by a later attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
     /// The range of segments in the file, for a table whose rows are dropped by segment (such as window slices).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub segments: Option<Segments>,
@@ -332,6 +342,17 @@ pub struct StateFile {
     pub live_from: Option<i64>,
     /// The blocks, in file order and so in order of key hash.
     pub blocks: Vec<StateBlock>,
+}
+
+/// The place of a state file in a pack, which is a concatenation of small state files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackSlice {
+    /// The path of the pack, in the form of [`StateFile::path`].
+    pub path: String,
+    /// The length of the whole pack in bytes.
+    pub bytes: u64,
+    /// Where the file starts in the pack.
+    pub offset: u64,
 }
 
 /// The inclusive range of segments in a file.
@@ -369,20 +390,31 @@ impl SharedFile {
 }
 
 impl StateFile {
-    /// Returns the file's name in the job's shared directory, or `None` if the file is not shared.
+    /// Returns the path of the object that stores the file, which is its pack if it has one.
+    pub fn object_path(&self) -> &str {
+        self.pack.as_ref().map_or(&self.path, |pack| &pack.path)
+    }
+
+    /// Returns the length of the object that stores the file.
+    pub fn object_bytes(&self) -> u64 {
+        self.pack.as_ref().map_or(self.bytes, |pack| pack.bytes)
+    }
+
+    /// Returns the name of the file's object in the job's shared directory, or `None` if the file is not shared.
     pub fn shared_name(&self) -> Option<&str> {
-        self.path.strip_prefix(SHARED_PREFIX)
+        self.object_path().strip_prefix(SHARED_PREFIX)
     }
 
     /// Parses the subtask that wrote the file from its name. Returns `None` if the name does not follow
     /// [`state_file_prefix`].
     pub fn subtask(&self) -> Option<(ChainId, SubtaskIndex)> {
-        let name = self.shared_name().and_then(|name| Some(name.split_once(WRITER_END)?.1)).unwrap_or(&self.path);
+        let shared = self.path.strip_prefix(SHARED_PREFIX).and_then(|name| name.split_once(WRITER_END));
+        let name = shared.map_or(self.path.as_str(), |(_, rest)| rest);
         let mut numbers = name.strip_prefix(STATE_FILE)?.split('-');
         Some((ChainId(numbers.next()?.parse().ok()?), SubtaskIndex(numbers.next()?.parse().ok()?)))
     }
 
-    /// Returns whether `snapshot` wrote the file, as opposed to reusing it from an earlier snapshot.
+    /// Returns whether `snapshot` wrote the file's object, as opposed to reusing it from an earlier snapshot.
     pub fn is_written_by(&self, snapshot: &SnapshotId) -> bool {
         self.shared_name().is_none_or(|name| shared_file_writer(name).is_some_and(|writer| writer == snapshot.as_str()))
     }
@@ -472,6 +504,9 @@ pub struct OperatorSnapshot {
     /// For a sink whose destination can lose rows: how far this subtask has written, in the connector's own form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output_position: Option<String>,
+    /// In a group of materialized tables: the rows that have been left out because they have failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_rows: Vec<FailedRows>,
 }
 
 /// The uid of the parts of an unaligned checkpoint that hold in-flight rows. No operator can have this uid.

@@ -11,12 +11,21 @@ use crate::connector::{TableIdentity, TableRelation};
 use crate::graph::{JobGraph, UndoLogging, WindowSpec};
 use crate::ids::{Attempt, BarrierId, OperatorId, OperatorUid, SnapshotId};
 use crate::input::ReplicationSlotId;
-use crate::snapshot::{SourcePositions, SplitPosition};
+use crate::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
 use crate::time::Millis;
 use crate::version::VersionCause;
 
 /// The end of the name of every shadow.
 pub const SHADOW_SUFFIX: &str = " (update)";
+
+/// The uid of an empty part of a checkpoint, which marks the state of all shadows as incomplete. A subtask adds it while it
+/// [seeds in the background](UpdateRecipe::seeds_in_background). It has the form of a shadow's uid, so no version inherits it.
+pub const SEEDING_UID: &str = "next-$seeding";
+
+/// Returns whether the shadows in a checkpoint lack rows that they should have received along seeded edges.
+pub fn is_seeding(parts: &[OperatorSnapshot]) -> bool {
+    parts.iter().any(|part| part.uid == SEEDING_UID)
+}
 
 /// The role of an operator in a combined graph that is not part of the old version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,6 +113,8 @@ pub struct Handover {
     pub previous: JobGraph,
     /// The indexes of the edges along which an operator sends its current results.
     pub seeded_edges: Vec<u32>,
+    /// See [`UpdateRecipe::seeds_in_background`].
+    pub seeds_in_background: bool,
     /// The sinks that receive the difference between the old and the new results.
     pub corrections: Vec<SinkCorrection>,
     /// The new version of an update that was abandoned after its switch, if the corrections are its [`Undo`].
@@ -181,6 +192,10 @@ pub struct ResultPath {
 pub struct UpdateRecipe {
     /// See [`Handover::seeded_edges`]. The edges belong to the combined graph.
     pub seeded_edges: Vec<u32>,
+    /// Whether the old version processes input and takes checkpoints while results are sent along the seeded edges. Their
+    /// consumers are shadows that do not use event time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub seeds_in_background: bool,
     /// See [`Handover::corrections`].
     pub corrections: Vec<SinkCorrection>,
     /// Pairs of old and shadow operators that must have the same event time at the switch.

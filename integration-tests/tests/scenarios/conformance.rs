@@ -59,11 +59,14 @@ suite! {
     // These names share one implementation.
     search_sink_conforms: Subject::Sink(Sink::Search, SinkMode::Upsert, Delivery::AtLeastOnce)
         => ["opensearch-2", "opensearch", "elasticsearch-6", "elasticsearch-7", "elasticsearch-8"],
+    http_sink_conforms: Subject::Sink(Sink::Http, SinkMode::Upsert, Delivery::AtLeastOnce) => ["http-async-sink", "http-sink"],
 }
 
 #[test]
 fn every_connector_is_in_the_conformance_suite() {
-    let registered: BTreeSet<&str> = weir_connector_kinds::nameable().map(|kind| kind.as_str()).collect();
+    // A table that serves only lookups has neither positions nor output, which are what this suite checks.
+    let kinds = weir_connector_kinds::nameable().filter(|kind| kind.descriptor().source || kind.descriptor().sink);
+    let registered: BTreeSet<&str> = kinds.map(|kind| kind.as_str()).collect();
     assert_eq!(TESTED.concat().into_iter().collect::<BTreeSet<_>>(), registered);
 }
 

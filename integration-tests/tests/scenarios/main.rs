@@ -93,6 +93,26 @@ fn a_filter_from_now_keeps_the_rows_of_an_anti_join_that_writes_a_changelog() {
 }
 
 #[test]
+fn changes_that_become_rows_and_changes_again_give_the_same_results() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [6, 1, 4], "key": 0},
+        "setup": {"source": "ChangeStream", "operation": "Group", "input": "LeftJoin", "summary": "Yes", "parallelism": "Two",
+            "conversion": "RoundTrip"},
+        "steps": ["Check", {"Restore": "Three"}, {"Update": [[["RenameTables", 0]], null]}, {"Feed": ["Small", "None"]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
+fn a_job_with_a_registry_and_http_lookups_survives_an_outage_and_an_update() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [1, 2, 3], "key": 0},
+        "setup": {"source": "Kafka", "input": "Lookup", "sink": "Kafka", "sink_mode": "Append", "encoding": "Protobuf",
+            "lookups": "Http"},
+        "steps": ["Check", "Outage", {"Restore": "Two"}, {"Update": [[["RenameTables", 0]], null]}, {"Feed": ["Small", "None"]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 fn a_filter_from_now_keeps_distinct_values_with_a_ttl() {
     let Some(servers) = Servers::new() else { return };
     let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [6, 1, 7], "key": 1},
@@ -205,7 +225,7 @@ fn tables_stay_right_under_quotas_and_in_a_replaced_store() {
     let Some(servers) = Servers::new() else { return };
     let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0, 9]},
         "setup": {"source": "Directory", "operation": "Group", "sink_mode": "Upsert", "sink": "Postgres", "materialized": "Yes"},
-        "steps": ["RotateSavepoints", "LimitMemory", "ReplaceStore"]}"#;
+        "steps": ["RotateSavepoints", {"EditGroup": "AllTaskManagers"}, "LimitMemory", "ReplaceStore"]}"#;
     run_script(&servers, script);
 }
 

@@ -4,6 +4,7 @@
 
 mod access;
 mod commands;
+mod dbt;
 mod failures;
 mod jdbc;
 mod jobmanagers;

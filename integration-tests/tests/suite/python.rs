@@ -68,7 +68,7 @@ pub(crate) fn pytest_of(package: &Path, cluster: &Cluster, jobmanagers: &[&str],
         .env("WEIR_TEST_CA", cluster.certificates().ca()));
 }
 
-fn run(command: &mut Command) {
+pub(crate) fn run(command: &mut Command) {
     let output = command.output().expect("Python starts");
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");

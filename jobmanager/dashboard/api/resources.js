@@ -61,6 +61,10 @@ export const stream = (name) => get(NORMAL_MS, ["streams", ...name.split("/")]);
 export const pins = (name) => get(SLOW_MS, ["streams", ...name.split("/"), "pins"]);
 /** @type {(filter: Parameters) => Resource<Api.List<Api.Group>>} */
 export const groups = (filter) => get(NORMAL_MS, ["groups"], filter);
+/** @type {(filter: Parameters) => Resource<Api.List<Api.MaterializedTable>>} */
+export const materializedTables = (filter) => get(NORMAL_MS, ["materialized-tables"], filter);
+/** @type {(namespace: string, name: string) => Resource<Api.MaterializedTableDetail>} */
+export const materializedTable = (namespace, name) => get(NORMAL_MS, ["materialized-tables", name], { namespace });
 
 /**
  * Returns the rows of a SHOW or DESCRIBE statement, again whenever `version` changes. Unlike the routes for tables, a

@@ -1,4 +1,4 @@
-/** @file The parts of the HTTP API's responses that the dashboard reads. `crates/views` defines them. */
+/** @file The parts of the HTTP API's responses that the dashboard reads. `crates/api-json` defines them. */
 
 /**
  * @template T
@@ -86,6 +86,16 @@
  * @typedef {{holder: string, held_records: number, held_bytes: number}} Pin
  * @typedef {{name: string, stream: string, mode: {job?: string}, lag: number?,
  *   partition_lag: Record<string, number>}} Group
+ */
+
+/**
+ * @typedef {{name: string, namespace: string, state: string, job: string, group: string?, freshness_ms: number?,
+ *   refreshed_at_ms: number?, may_read: boolean, condition: {kind: string, message: string}?}} MaterializedTable
+ * @typedef {{name: string, columns: {name: string, descending: boolean, nulls_first: boolean}[]}} TableIndex
+ * @typedef {{kind: string, name: string, job: string?}} LineageObject
+ * @typedef {{table: MaterializedTable, owner: string, is_writable: boolean, columns: {name: string, type: string}[],
+ *   key: string[], indexes: TableIndex[], inputs: LineageObject[],
+ *   dependants: LineageObject[]}} MaterializedTableDetail
  */
 
 /**

@@ -67,3 +67,15 @@ export async function runSql(sql) {
   await page.getByRole("textbox", { name: "SQL" }).fill(sql);
   await page.keyboard.press("Control+Enter");
 }
+
+/** Executes a statement without the editor, and checks that it succeeds. */
+export async function execute(sql) {
+  const headers = {
+    Authorization: `Bearer ${WEIR_TEST_TOKEN}`,
+    "Content-Type": "application/json",
+    Connection: "close",
+  };
+  const body = JSON.stringify({ sql });
+  const response = await fetch(`${WEIR_TEST_ORIGIN}/api/v1/statements`, { method: "POST", headers, body });
+  assert.match(await response.text(), /"type":"done"/);
+}

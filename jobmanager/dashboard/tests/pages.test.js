@@ -8,7 +8,7 @@ import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 
 import { act, api, browser, button, closeDialog, dialog, logIn, logOut, open, page, problems } from "./driver.js";
-import { proxy, refresh, region, runSql, see, seeRow } from "./driver.js";
+import { execute, proxy, refresh, region, runSql, see, seeRow } from "./driver.js";
 
 const { WEIR_TEST_ORIGIN, WEIR_TEST_TOKEN, WEIR_TEST_VIEWER_TOKEN } = process.env;
 const MARKUP = "<img src=x><b>bold";
@@ -197,6 +197,29 @@ async function editorCompletesNamesAndDownloadsResults() {
   assert.equal(await readFile(await download.path(), "utf8"), "\ufeffformula,net change\r\n'=1+1,-5\r\n");
 }
 
+async function tablesShowTheirColumnsErrorsAndLineage() {
+  await open("tables");
+  await see("no materialized tables");
+  const sql = `${SOURCE.replace("TEMPORARY TABLE words", "TABLE spoken")}
+    CREATE MATERIALIZED TABLE tallies AS SELECT word, COUNT(*) AS \`${MARKUP}\` FROM spoken GROUP BY word;
+    CREATE MATERIALIZED TABLE numbers AS SELECT CAST(word AS BIGINT) AS n FROM tallies`;
+  for (const statement of sql.split(";")) await execute(statement);
+  await refresh();
+  await seeRow("Materialized tables", /^numbers.*rows have failed/);
+  await page.getByRole("link", { name: "tallies" }).press("Enter");
+  await seeRow("Columns", /^word KeySTRING$/);
+  await seeRow("Columns", MARKUP);
+  await see("1 s", region("Refresh"));
+  await seeRow("Inputs", /^spokenTable$/);
+  await region("Dependants").getByRole("link", { name: "numbers" }).press("Enter");
+  await see("Reads of this table fail");
+  await region("Inputs").getByRole("link", { name: "tallies" }).press("Enter");
+  await seeRow("Columns", MARKUP);
+  await open("tables?namespace=other");
+  await see("no materialized tables");
+  await execute("DROP TABLE spoken CASCADE");
+}
+
 async function refreshKeepsFocusSelectionAndScrollPosition() {
   await open("jobs");
   await see("Slots in use", page.locator(".stats"));
@@ -255,6 +278,7 @@ try {
     logHasTheEventsOfAllProcesses,
     failedJobIsRepairedUpdatedAndRolledBack,
     editorCompletesNamesAndDownloadsResults,
+    tablesShowTheirColumnsErrorsAndLineage,
     refreshKeepsFocusSelectionAndScrollPosition,
     outageShowsOneNoticeAndKeepsTheData,
     actionsRequireTheirRole,

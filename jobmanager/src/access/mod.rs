@@ -21,7 +21,7 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use weir_access::{Authenticator, CallContext, Caller, Subject, Trail};
 use weir_coordination::metadata::{AccessChange, State};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_service::Shutdown;
 use weir_types::access::{AuditRecord, Outcome, Secret};
 use weir_types::{Error, Result};

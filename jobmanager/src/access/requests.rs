@@ -312,7 +312,9 @@ requests! {
     pb::ExecuteRequest: |r| new("statement".to_owned(), &mut r.namespace, None).id(&mut r.request_id).owner(&mut r.owner),
         once as "execute" ignoring [owner, session];
     pb::ForecastQuotasRequest: |r| new("plan".to_owned(), &mut r.namespace, None).owner(&mut r.owner);
+    pb::ListWritersRequest: |r| new("jobs".to_owned(), &mut r.namespace, None);
     pb::OpenTablesRequest: |r| new("materialized tables".to_owned(), &mut r.namespace, None);
+    pb::WriteTableRequest: |r| new(format!("table {:.200}", r.table), &mut r.namespace, None);
     pb::UploadArtifactRequest: |r| new(format!("artifact {:.64}", r.hash), &mut r.namespace, None).owner(&mut r.owner);
     pb::ImportSnapshotRequest: |r| new(format!("directory {}", r.directory), &mut r.namespace, None)
         .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory)),
@@ -427,7 +429,7 @@ macro_rules! nothing_made {
 nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply, ListReplicationSlotsReply);
 nothing_made!(ListPoliciesReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
 nothing_made!(SnapshotExplanation, SnapshotProgress, UploadArtifactReply, VerifySnapshotReply);
-nothing_made!(ImportJobsReply, ListJobVersionsReply);
+nothing_made!(ImportJobsReply, ListJobVersionsReply, ListWritersReply);
 impl Made for access::RotateJobKeyReply {}
 impl Made for () {}
 impl Made for (JobId, watch::Receiver<u64>) {}

@@ -16,10 +16,10 @@ use weir_connector_control::cloud_identity::{self, IdentityUse};
 use weir_connector_control::secrets;
 use weir_coordination::metadata::State;
 use weir_coordination::restore::Restoring;
-use weir_net::outbound::HOSTS_OPTION;
-use weir_storage::{CloudIdentity, IDENTITY_OPTION};
+use weir_storage::CloudIdentity;
 use weir_store_client::StoreClient;
 use weir_types::access::Role;
+use weir_types::connector::settings::{CLOUD_IDENTITY, HOSTS};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, TableRows};
 use weir_types::ids::GroupName;
 use weir_types::quota::or_default;
@@ -96,14 +96,6 @@ impl AccessScope {
         Ok(table)
     }
 
-    /// Gives `table` the restrictions that [`Self::confine`] has given to another table of the same statement.
-    pub(crate) fn confine_like(confined: &ConnectorSpec, table: &mut ConnectorSpec) {
-        for key in [HOSTS_OPTION, IDENTITY_OPTION, secrets::NAMESPACE, secrets::DIRECTORY, weir_durable::bounds::ROOTS]
-        {
-            table.options.extend(confined.text(key).map(|value| (key.to_owned(), value.to_owned())));
-        }
-    }
-
     async fn confine_tables(&self, tables: Vec<&mut ConnectorSpec>) -> Result<()> {
         let mut with_paths = Vec::new();
         for table in tables {
@@ -145,14 +137,14 @@ impl AccessScope {
     /// Stores the allowed hosts in a table, where every process that connects for it finds them.
     fn restrict_hosts(&self, table: &mut ConnectorSpec) {
         if !self.hosts.is_empty() {
-            table.options.insert(HOSTS_OPTION.to_owned(), self.hosts.clone());
+            table.set(&HOSTS, &self.hosts);
         }
     }
 
     /// Stores the namespace's cloud identity in a table. Only admins may use it where no roots or hosts restrict it.
     fn lend_identity(&self, table: &mut ConnectorSpec) {
         // A resumed job has the identity that its predecessor was given.
-        table.options.remove(IDENTITY_OPTION);
+        table.unset(&CLOUD_IDENTITY);
         let is_restricted = match cloud_identity::use_of(table) {
             None => return,
             Some(IdentityUse::Bucket) => !self.bounds.is_everywhere(),
@@ -161,7 +153,7 @@ impl AccessScope {
         if let Some(identity) = &self.cloud_identity
             && (is_restricted || self.caller.rights.is_admin())
         {
-            table.options.insert(IDENTITY_OPTION.to_owned(), identity.to_string());
+            table.set(&CLOUD_IDENTITY, &identity.to_string());
         }
     }
 

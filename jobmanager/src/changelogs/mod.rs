@@ -8,9 +8,11 @@ mod held_keys;
 mod publisher;
 mod readers;
 mod repair;
+mod write_logs;
 mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -18,17 +20,21 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use weir_coordination::metadata::State;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_types::graph::JobGraph;
 use weir_types::materialized::TableChangelog;
+use weir_types::store::Isolation;
 use weir_types::stream::StreamName;
+use weir_types::writable::StreamPosition;
 use weir_types::{Code, Error, Result};
 
 use crate::cluster::metadata::Machine;
 use crate::query_server::QueryServer;
 use publisher::{Progress, Publisher, PublisherHandle};
 pub(crate) use readers::check_lookup_joins;
+use write_logs::WriteLocks;
+pub(crate) use write_logs::{TableWrite, new_write_log};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a changelog is maintained without a reader, which covers the rest of a submission and repeated queries.
@@ -62,6 +68,13 @@ pub(crate) struct Changelogs {
     query_server: QueryServer,
     /// `None` once the leader has stopped.
     publications: Arc<Mutex<Option<BTreeMap<StreamName, Publication>>>>,
+    write_locks: WriteLocks,
+}
+
+impl fmt::Debug for Changelogs {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Changelogs").finish_non_exhaustive()
+    }
 }
 
 struct Publication {
@@ -81,7 +94,8 @@ impl Drop for StopGuard<'_> {
 
 impl Changelogs {
     pub(crate) fn new(node: Node<Machine>, store: StoreClient, query_server: QueryServer) -> Self {
-        Self { node, store, query_server, publications: Arc::new(Mutex::new(Some(BTreeMap::new()))) }
+        let publications = Arc::new(Mutex::new(Some(BTreeMap::new())));
+        Self { node, store, query_server, publications, write_locks: WriteLocks::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<StreamName, Publication>>> {
@@ -93,36 +107,54 @@ impl Changelogs {
     /// # Errors
     /// If a stream cannot be created, or the rows of a table that the job needs at its start are unavailable.
     pub(crate) async fn prepare(&self, graph: &JobGraph) -> Result<()> {
+        self.create_write_logs(graph).await?;
         let log_index = *self.node.applied().borrow();
         for (changelog, needs_rows) in TableChangelog::all(graph) {
-            let deadline = Instant::now() + COPY_TIMEOUT;
-            let failed = |error: Error| Error {
-                message: format!("materialized table {} cannot be read: {}", changelog.table, error.message),
-                ..error
-            };
-            loop {
-                let mut progress =
-                    self.want(&changelog).ok_or_else(|| Error::unavailable("the leader has changed"))?.progress;
-                let is_overdue = Instant::now() >= deadline;
-                match progress.borrow_and_update().clone() {
-                    // A changelog that has rows must be current, because they may be those of a dropped table.
-                    Progress { is_empty: true, .. } if !needs_rows => break,
-                    Progress { log_index: Some(published), .. } if published >= log_index => break,
-                    Progress { error: Some((error, seen)), .. }
-                        if is_overdue || (seen >= log_index && !error.code.is_retryable()) =>
-                    {
-                        return Err(failed(error));
-                    }
-                    _ if is_overdue => {
-                        let error = Error::new(Code::Timeout, "its rows have not been copied yet");
-                        return Err(failed(error.with_hint("The copy continues. Submit the job again.")));
-                    }
-                    _ => {}
-                }
-                let _unchanged = timeout(CHECK_INTERVAL, progress.changed()).await;
-            }
+            // The backlog of a group ends with the rows that its input tables have now.
+            let needs_rows = needs_rows || graph.options.table_group.is_some();
+            self.published(&changelog, needs_rows, log_index).await?;
         }
         Ok(())
+    }
+
+    /// Waits until a changelog has the table's current rows, and returns its end.
+    ///
+    /// # Errors
+    /// As [`Changelogs::prepare`].
+    pub(crate) async fn current_end(&self, changelog: &TableChangelog) -> Result<StreamPosition> {
+        let log_index = *self.node.applied().borrow();
+        self.published(changelog, true, log_index).await?;
+        let cut = self.store.describe_stream(&changelog.stream).await?.readable_ends(Isolation::Committed);
+        Ok(StreamPosition { stream: changelog.stream.clone(), cut })
+    }
+
+    async fn published(&self, changelog: &TableChangelog, needs_rows: bool, log_index: u64) -> Result<()> {
+        let deadline = Instant::now() + COPY_TIMEOUT;
+        let failed = |error: Error| Error {
+            message: format!("materialized table {} cannot be read: {}", changelog.table, error.message),
+            ..error
+        };
+        loop {
+            let mut progress =
+                self.want(changelog).ok_or_else(|| Error::unavailable("the leader has changed"))?.progress;
+            let is_overdue = Instant::now() >= deadline;
+            match progress.borrow_and_update().clone() {
+                // A changelog that has rows must be current, because they may be those of a dropped table.
+                Progress { is_empty: true, .. } if !needs_rows => return Ok(()),
+                Progress { log_index: Some(published), .. } if published >= log_index => return Ok(()),
+                Progress { error: Some((error, seen)), .. }
+                    if is_overdue || (seen >= log_index && !error.code.is_retryable()) =>
+                {
+                    return Err(failed(error));
+                }
+                _ if is_overdue => {
+                    let error = Error::new(Code::Timeout, "its rows have not been copied yet");
+                    return Err(failed(error.with_hint("The copy continues. Submit the job again.")));
+                }
+                _ => {}
+            }
+            let _unchanged = timeout(CHECK_INTERVAL, progress.changed()).await;
+        }
     }
 
     /// Starts or keeps the publisher of a changelog.
@@ -157,7 +189,7 @@ impl Changelogs {
                 sleep(CHECK_INTERVAL).await;
             }
         };
-        tokio::join!(follow, self.delete_unread());
+        tokio::join!(follow, self.delete_unread(), self.sweep_write_logs());
     }
 
     async fn delete_unread(&self) {

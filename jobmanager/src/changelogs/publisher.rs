@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use weir_connector_kinds::stream_store::log_id;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_store_client::table_records::ChangelogStatus;
 use weir_types::backoff::Backoff;
@@ -90,9 +90,9 @@ impl Publisher {
         loop {
             let log_index = *applied.borrow_and_update();
             *seen_index = log_index;
-            let job = self.node.read(|Machine(state)| {
-                Some(state.table_job(state.job_of_table(self.changelog.stream.scope(), &self.changelog.table)?))
-            });
+            let job = self
+                .node
+                .read(|Machine(state)| state.table_job_named(self.changelog.stream.scope(), &self.changelog.table));
             if job.is_none() || job != published || copy.is_some() {
                 let held = copy.as_ref().map(|copy| &copy.held);
                 if let Err(error) = self.publish(&mut writer, job.as_ref(), log_index, held).await {

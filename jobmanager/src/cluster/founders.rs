@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
-use weir_replication::{NodeId, Status};
+use weir_raft_log::{NodeId, Status};
 use weir_types::{Code, Error, Result};
 
 /// The maximum number of directory ids that are tracked.

@@ -27,7 +27,7 @@ use weir_proto::pb::members::v1::member_message::Message;
 use weir_proto::pb::members::v1::members_client::MembersClient;
 use weir_proto::pb::members::v1::members_server::{Members, MembersServer};
 use weir_proto::{from_status, to_status};
-use weir_replication::{Error as RaftError, MemberChange, Node, NodeId, Transport};
+use weir_raft_log::{Error as RaftError, MemberChange, Node, NodeId, Transport};
 use weir_service::http::Readiness;
 use weir_types::release::{self, RELEASE};
 use weir_types::{Code, Error, Result};
@@ -269,7 +269,7 @@ impl Service {
     pub(crate) async fn list(&self) -> Result<client::ListMembersReply> {
         self.node.barrier().await.map_err(|error| self.error(error))?;
         let members = self.node.members().await.map_err(|error| self.error(error))?;
-        let member = |member: weir_replication::MemberStatus| client::Member {
+        let member = |member: weir_raft_log::MemberStatus| client::Member {
             id: member.id.get(),
             address: self.book.address(member.id).unwrap_or_default(),
             votes: member.votes,
@@ -347,7 +347,7 @@ impl Service {
     /// member id once it has introduced itself with the same protocol. Without that, its Raft messages are ignored.
     fn hear(&self, peer: &Peer, message: Message, heeded: &mut Option<NodeId>) -> Result<Option<Bytes>> {
         match message {
-            Message::Raft(message) => match (*heeded, weir_replication::sender(&message)) {
+            Message::Raft(message) => match (*heeded, weir_raft_log::sender(&message)) {
                 (Some(member), Some(sender)) if sender != member => Err(Error::new(
                     Code::PermissionDenied,
                     format!("JobManager {member} may not send messages as JobManager {sender}"),
@@ -413,7 +413,7 @@ impl Members for Service {
 mod tests {
     use tokio::net::TcpListener;
     use weir_net::grpc;
-    use weir_replication::{Alone, Config};
+    use weir_raft_log::{Alone, Config};
 
     use super::*;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use weir_coordination::metadata::{self, Reply, State};
 use weir_metadata_proto::commands::{decode_command, decode_reply, encode_command, encode_reply};
 use weir_metadata_proto::state::{decode_state, encode_state};
-use weir_replication::{Command, Node, StateMachine};
+use weir_raft_log::{Command, Node, StateMachine};
 use weir_types::Result;
 use weir_types::time::Millis;
 

@@ -14,6 +14,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tonic::metadata::AsciiMetadataValue;
 use weir_access::{Authenticator, CallContext, Caller, Subject, calls};
+use weir_coordination::metadata::State;
 use weir_net::{Channel, Dial, OriginLimits, OriginPermit, Peer, Whom};
 use weir_proto::from_status;
 use weir_proto::pb::access::v1::WhoAmIRequest;
@@ -185,6 +186,11 @@ impl ApiCall {
 
     pub(super) fn caller(&self) -> &Caller {
         &self.context.caller
+    }
+
+    /// Reads this JobManager's copy of the metadata, which can be stale on a follower. It does not check the caller's rights.
+    pub(super) fn read_metadata<R>(&self, read: impl FnOnce(&State) -> R) -> Result<R> {
+        self.api.authorizer.state(read)
     }
 
     pub(super) fn inspector(&self) -> Inspector {

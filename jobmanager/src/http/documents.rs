@@ -24,6 +24,12 @@ impl RequestBody for JsonObjects {
             return Err(Error::invalid("the body is compressed with gzip, which is not supported")
                 .with_hint("Disable compression in the sender."));
         }
+        let name_bytes = body.iter().take_while(|byte| byte.is_ascii_alphanumeric() || **byte == b'_').count();
+        if name_bytes > 0 && body.get(name_bytes) == Some(&b'=') {
+            return Err(Error::invalid("the body is a form, not JSON").with_hint(
+                "Send the JSON object itself. In the settings of a webhook, choose the content type application/json.",
+            ));
+        }
         if body.starts_with(BYTE_ORDER_MARK) {
             body.drain(..BYTE_ORDER_MARK.len());
         }

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use utoipa::ToSchema;
+use weir_api_json::ErrorInfo;
+use weir_api_json::jobs::StatementJob;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
-use weir_views::ErrorInfo;
-use weir_views::jobs::StatementJob;
 
 use super::call::ApiCall;
 use super::openapi::Document;
@@ -43,6 +43,8 @@ pub(super) enum Event {
     Arrow { data: String, changes: Option<Vec<String>> },
     /// Records of a stream.
     Records { records: Vec<Record> },
+    /// The table of a subscription has become stale.
+    Warning { warnings: Vec<String> },
     /// The response is idle.
     Heartbeat,
     /// The response is complete.
@@ -115,14 +117,20 @@ struct Declaration {
 
 impl From<pb::Session> for Session {
     fn from(pb::Session { settings, database, temporary }: pb::Session) -> Self {
-        let convert = |pb::Declaration { kind, name, text, database }| Declaration { kind, name, text, database };
+        let convert = |pb::Declaration { kind, name, text, database, .. }| Declaration { kind, name, text, database };
         Self { settings, database, temporary: temporary.into_iter().map(convert).collect() }
     }
 }
 
 impl From<Session> for pb::Session {
     fn from(Session { settings, database, temporary }: Session) -> Self {
-        let convert = |Declaration { kind, name, text, database }| pb::Declaration { kind, name, text, database };
+        let convert = |Declaration { kind, name, text, database }| pb::Declaration {
+            kind,
+            name,
+            text,
+            database,
+            ..Default::default()
+        };
         Self { settings, database, temporary: temporary.into_iter().map(convert).collect() }
     }
 }

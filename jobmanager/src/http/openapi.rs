@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa::openapi::path::Parameter;
 use weir_access::calls::Who;
-use weir_views::ErrorInfo;
+use weir_api_json::ErrorInfo;
 
 use super::call::access_rule;
 use super::reply::JSON;

@@ -105,16 +105,32 @@ impl Routes {
     /// Adds the route of the OpenAPI document, and JSON errors for unknown paths and methods.
     pub(super) fn into_router(self, api: Arc<Api>) -> Router {
         let document = ([(header::CONTENT_TYPE, JSON)], Bytes::from(self.document.finish().to_string()));
-        let listed = |error: Error| HttpError(error.with_hint(format!("{PREFIX}/openapi.json lists the routes.")));
         self.router
             .route(&format!("{PREFIX}/openapi.json"), get(move || std::future::ready(document)))
-            .method_not_allowed_fallback(move || async move {
-                (StatusCode::METHOD_NOT_ALLOWED, listed(Error::invalid("the route does not support this method")))
-                    .into_response()
+            .method_not_allowed_fallback(|method: Method, uri: Uri| async move {
+                let error = Error::invalid("the route does not support this method");
+                (StatusCode::METHOD_NOT_ALLOWED, HttpError(error.with_hint(route_hint(&method, &uri)))).into_response()
             })
-            .route("/api/{*rest}", any(move || async move { listed(Error::not_found("there is no such route")) }))
+            .route(
+                "/api/{*rest}",
+                any(|method: Method, uri: Uri| async move {
+                    HttpError(Error::not_found("there is no such route").with_hint(route_hint(&method, &uri)))
+                }),
+            )
             .with_state(api)
     }
+}
+
+/// Returns the hint for a request that has no route.
+fn route_hint(method: &Method, uri: &Uri) -> String {
+    let listed = format!("{PREFIX}/openapi.json lists the routes.");
+    let names = uri.path().strip_prefix(PREFIX).and_then(|path| path.strip_prefix("/streams/"));
+    let Some(names) = names.filter(|_| method == Method::POST) else { return listed };
+    let stream = match Vec::from_iter(names.split_terminator('/'))[..] {
+        [namespace, stream, ..] => format!("{namespace}/{stream}"),
+        _ => "NAMESPACE/STREAM".to_owned(),
+    };
+    format!("To append JSON objects, post them to {PREFIX}/streams/{stream}/json. {listed}")
 }
 
 /// Admits a request before its body is read, and then runs its handler.

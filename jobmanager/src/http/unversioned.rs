@@ -11,14 +11,14 @@ use axum::{Extension, Router};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use weir_access::{CallContext, Subject, calls};
+use weir_api_json::cluster::Overview;
+use weir_api_json::jobs::{Chain, Job, JobFailure};
+use weir_api_json::quotas::{QuotaConsumer, limits};
+use weir_api_json::snapshots::{Explanation, Snapshot};
 use weir_net::Peer;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::http::{HttpError, RequestCheck};
 use weir_types::Error;
-use weir_views::cluster::Overview;
-use weir_views::jobs::{Chain, Job, JobFailure};
-use weir_views::quotas::{QuotaConsumer, limits};
-use weir_views::snapshots::{Explanation, Snapshot};
 
 use crate::access::Authorizer;
 use crate::event::{Event, Request};

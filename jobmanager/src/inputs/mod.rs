@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, MissedTickBehavior};
 use weir_coordination::metadata::State;
 use weir_coordination::slots::holds_input;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_types::ids::{JobId, SnapshotId};
 use weir_types::{Error, Result};

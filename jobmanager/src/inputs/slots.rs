@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 use weir_connector_control::{SlotManager, of, replication_slot};
 use weir_coordination::leader::{self, ReservationId, SlotEvent, SlotProtector};
 use weir_coordination::metadata::Command;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::input::{ReplicationSlotId, SlotOwnership};
@@ -64,6 +64,14 @@ impl SlotReservations {
             {
                 let is_restored =
                     snapshot.unwrap_or_default().iter().any(|part| operator.uid.as_ref() == Some(&part.uid));
+                // Tables that differ only in their names have the same view of their slot.
+                let is_alike = |(_, table, was_restored): &(_, ConnectorSpec, bool)| {
+                    *was_restored == is_restored
+                        && without_names(table).is_declared_like(&without_names(&spec.connector))
+                };
+                if slots.get(&slot).and_then(|tables| tables.last()).is_some_and(is_alike) {
+                    continue;
+                }
                 if is_restored {
                     self.adopt_unreachable(node, manager.as_ref(), &slot, &spec.connector, namespace).await?;
                 }
@@ -193,4 +201,10 @@ impl Drop for SlotReservation {
 async fn record(node: &Node<Machine>, slot: &ReplicationSlotId, ownership: Option<SlotOwnership>) -> Result<()> {
     let command = Command::SetSlotOwnership { slot: slot.clone(), ownership: ownership.map(Box::new) };
     propose(node, &command).await?.map(drop)
+}
+
+fn without_names(table: &ConnectorSpec) -> ConnectorSpec {
+    let mut common = table.clone();
+    common.options.retain(|key, _| !table.kind.descriptor().identity.contains(&key.as_str()));
+    common
 }

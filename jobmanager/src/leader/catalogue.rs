@@ -123,8 +123,19 @@ pub(super) fn snapshots_view(
     })
 }
 
-/// Describes one snapshot, including its job's script and the holders that depend on it.
-pub(super) fn describe_snapshot(cx: &Context, wanted: &pb::SnapshotRequest) -> Result<pb::Snapshot> {
+/// Describes one snapshot, including the script that its job had then and the holders that depend on it.
+pub(super) fn describe_snapshot(cx: &Context, wanted: &pb::SnapshotRequest, to: Answer<pb::Snapshot>) {
+    match described_snapshot(cx, wanted) {
+        Ok((view, Some(entry))) => cx.work(async move {
+            answer(to, Ok(pb::Snapshot { query: storage::script(entry).await.ok().flatten(), ..view }));
+            None
+        }),
+        described => answer(to, described.map(|(view, _)| view)),
+    }
+}
+
+/// Also returns the snapshot's entry if its job has had several scripts, so that only the manifest knows the right one.
+fn described_snapshot(cx: &Context, wanted: &pb::SnapshotRequest) -> Result<(pb::Snapshot, Option<SnapshotEntry>)> {
     cx.state(|state| {
         let entry = find(state, &wanted.snapshot, wanted.namespace.as_deref())?;
         let mut view = views::view(cx, state, entry);
@@ -135,7 +146,8 @@ pub(super) fn describe_snapshot(cx: &Context, wanted: &pb::SnapshotRequest) -> R
         if entry.state == SnapshotState::Completed {
             view.holders = state.holders(&entry.id);
         }
-        Ok(view)
+        let is_edited = state.jobs.get(&entry.job).is_some_and(|job| !job.versions.history.past.is_empty());
+        Ok((view, (is_edited && entry.state == SnapshotState::Completed).then(|| entry.clone())))
     })
 }
 

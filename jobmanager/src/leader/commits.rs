@@ -12,7 +12,7 @@ use bytes::Bytes;
 use weir_coordination::leader;
 use weir_coordination::metadata::{Command, Reply};
 use weir_metadata_proto::commands::{decode_reply, encode_command};
-use weir_replication::{Node, Result as LogResult};
+use weir_raft_log::{Node, Result as LogResult};
 use weir_types::{Error, Result};
 
 use super::Then;
@@ -88,7 +88,7 @@ impl Commits {
         match outcome {
             Ok(reply) => Ok((then, decode_reply(&reply))),
             // An oversized command fails only its own request. The log itself is healthy.
-            Err(error @ weir_replication::Error::TooLarge { .. }) => Ok((then, Err(error.into()))),
+            Err(error @ weir_raft_log::Error::TooLarge { .. }) => Ok((then, Err(error.into()))),
             Err(error) => Err(Error::from(error)),
         }
     }

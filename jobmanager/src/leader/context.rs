@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use tokio::sync::{Notify, mpsc};
 use weir_coordination::leader::{Core, Effect, Event as CoreEvent, Now};
 use weir_coordination::metadata::{Command, JobRecord, Reply, SnapshotEntry, State};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_service::Shutdown;
 use weir_store_client::StoreClient;
 use weir_types::Error;

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use weir_coordination::diagnosis::{
-    Diagnosis, History, JobStatus, JobTracker, OperatorDiagnosis, OperatorNode, diagnose,
+    DelayTracker, Diagnosis, History, JobStatus, JobTracker, OperatorDiagnosis, OperatorNode, build_progress, diagnose,
 };
 use weir_coordination::leader::JobCounters;
-use weir_coordination::metadata::{CheckpointProblem, JobRecord, State};
+use weir_coordination::metadata::{CheckpointProblem, JobRecord, State, UpdateState};
 use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::ids::JobId;
 use weir_types::job::JobState;
+use weir_types::refresh::RefreshStatus;
 use weir_types::time::Millis;
 
 use super::autoscaling::Autoscalers;
@@ -28,6 +29,7 @@ const RECENT_FAILURE_MS: u64 = 60_000;
 struct JobSamples {
     latest: Arc<Diagnosis>,
     history: History,
+    delays: DelayTracker,
 }
 
 /// The sampled diagnoses of all jobs.
@@ -52,6 +54,10 @@ impl Samples {
                 let samples = all.entry(job.id.clone()).or_default();
                 samples.latest = Arc::new(diagnose_job(cx, state, job));
                 samples.history.record(now, &samples.latest);
+                if job.defines_tables() {
+                    let refreshed_at = state.newest_readable_snapshot(job).map(|entry| entry.triggered_at);
+                    samples.delays.observe(&job.graph, &samples.latest, &state.outdated_tables(job), refreshed_at, now);
+                }
                 self.autoscalers.observe(cx, state, job, &samples.latest);
                 // Interactive queries are short-lived, and each would leave new series in Prometheus.
                 if !job.graph.is_query() {
@@ -60,6 +66,26 @@ impl Samples {
             }
         });
         weir_service::metrics::set_collector(Some(Arc::new(JobMetrics(series))));
+    }
+
+    /// Returns the delays and the progress of the jobs that refresh materialized tables.
+    pub(super) fn refreshes_view(&self, cx: &Context) -> pb::ListRefreshesReply {
+        cx.state(|state| {
+            let status = |job: &JobRecord| {
+                let is_updating = job.awaits_switch() || job.update_state() == Some(UpdateState::Switching);
+                let is_building = is_updating || state.readable_snapshot(job).is_none();
+                // The samples are too far apart for someone who is watching.
+                let progress = is_building.then(|| build_progress(state, job, &diagnose_job(cx, state, job)));
+                let delays = self.samples.get(&job.id).map(|samples| samples.delays.delays().to_vec());
+                RefreshStatus {
+                    job: job.id.clone(),
+                    delays: delays.unwrap_or_default(),
+                    progress: progress.unwrap_or_default(),
+                }
+            };
+            let jobs = state.table_jobs().filter(|job| !job.state.is_terminal());
+            pb::ListRefreshesReply { jobs: jobs.map(|job| status(job).into()).collect() }
+        })
     }
 
     /// Returns the latest sample of a job. An ended job has one only if it has had late or bad rows.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use weir_coordination::checkpoint::{Contents, Event as Step};
 use weir_coordination::leader::{Draft, Event as CoreEvent};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_state::manifest::Manifest;
 use weir_types::deployment::Placement;
 use weir_types::ids::{JobId, SnapshotId};

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use weir_api_json::inputs::{AVAILABLE, EXPIRING, LOST, UNKNOWN};
 use weir_connector_control::replication_slot;
 use weir_coordination::metadata::SnapshotEntry;
 use weir_coordination::slots::{self, SlotUsage, SlotUser};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Result;
 use weir_types::input::{ReplicationSlotId, SlotState, SlotStatus};
-use weir_views::inputs::{AVAILABLE, EXPIRING, LOST, UNKNOWN};
 
 use super::context::Context;
 use crate::inputs::InputMonitor;

@@ -27,6 +27,7 @@ mod imports;
 mod input_views;
 mod job_metrics;
 mod jobs;
+mod parking;
 mod pending;
 mod policies;
 mod prepare;
@@ -46,6 +47,7 @@ mod takeover;
 mod updates;
 mod verifying;
 mod views;
+mod writers;
 
 use tokio::sync::mpsc;
 use weir_coordination::diagnosis::SAMPLE_INTERVAL_MS;

@@ -1,6 +1,7 @@
 //! Passes each client request to its handler.
 
 use weir_coordination::metadata::Command;
+use weir_coordination::{checkpoint, leader};
 
 use super::pending::answer;
 use super::{
@@ -13,6 +14,7 @@ impl Leader {
     pub(super) fn on_request(&mut self, request: Request) {
         match request {
             Request::Status(to) => answer(to, Ok(views::status_view(&self.cx, &self.sessions))),
+            Request::Refreshes(to) => answer(to, Ok(self.samples.refreshes_view(&self.cx))),
             Request::Submit(request, reach, disconnect, to) => {
                 self.submissions.submit(&self.cx, *request, JobOrigin::Script, reach, disconnect, to)
             }
@@ -36,6 +38,7 @@ impl Leader {
                 jobs::requested_job(&mut self.cx, &wanted).and_then(|job| updates::versions_view(&self.cx, &job)),
             ),
             Request::Log(wanted, to) => explain::job_log(&mut self.cx, &self.sessions, &wanted, to),
+            Request::Writers(request, to) => super::writers::list(&self.cx, request, to),
             Request::ImportJobs(request, to) => imports::import_jobs(&self.cx, request, to),
             Request::Trigger(request, to) => self.snapshot_requests.trigger(&mut self.cx, request, to),
             Request::Stop(request, to) => self.snapshot_requests.stop(&mut self.cx, request, to),
@@ -52,7 +55,7 @@ impl Leader {
                 answer(to, catalogue::snapshots_view(&self.cx, &request, &rights))
             }
             Request::Explain(wanted, to) => explain::explain(&self.cx, &self.sessions, &wanted, to),
-            Request::Snapshot(wanted, to) => answer(to, catalogue::describe_snapshot(&self.cx, &wanted)),
+            Request::Snapshot(wanted, to) => catalogue::describe_snapshot(&self.cx, &wanted, to),
             Request::CancelSnapshot(wanted, to) => {
                 let cancelled = snapshots::cancel_snapshot(&mut self.cx, &self.imports, &wanted);
                 answer(to, cancelled);
@@ -75,10 +78,19 @@ impl Leader {
             Request::ReplicationSlots(request, to) => {
                 answer(to, Ok(super::input_views::list_slots(&self.cx, &request)))
             }
+            Request::ChangeIndexes(command, to) => self.cx.commit(Command::ChangeIndexes(command), Then::Done(to)),
             Request::Declare(declare, to) => self.cx.commit(Command::Declare(declare), Then::Done(to)),
+            Request::SuspendTable { job, table_id, is_suspended, to } => {
+                self.cx.commit(Command::SuspendTable { job, table_id, is_suspended }, Then::Done(to))
+            }
             Request::DropTables(job, to) => {
                 self.cx.commit(Command::DropTables { job: job.clone() }, Then::TablesDropped(job, to))
             }
+            Request::HastenCheckpoint(job, to) => {
+                self.cx.dispatch(leader::Event::Step(job, checkpoint::Event::Hastened));
+                answer(to, Ok(()));
+            }
+            Request::Changelogs(to) => answer(to, Ok(self.cx.services().changelogs.clone())),
             Request::Access(change, to) => self.cx.commit(Command::Access(change), Then::Done(to)),
         }
     }

@@ -1,12 +1,12 @@
 //! Starts a resync when the sources of a job report that their tables are out of sync, or when a replicated database has
-//! changed. It fails a job that needs a resync and cannot have one.
+//! changed or one of its tables must be parked. It fails a job that needs a resync and cannot have one.
 
 use std::collections::BTreeMap;
 
 use weir_connector_kinds::cdc::RESYNC_HINT;
-use weir_connector_kinds::replication::{Replication, SchemaChangeBehavior};
+use weir_connector_kinds::replication::{Replication, SchemaChangeBehavior, parks_tables};
 use weir_coordination::leader::Event as CoreEvent;
-use weir_coordination::metadata::{Command, JobRecord, NewUpdate};
+use weir_coordination::metadata::{Command, JobRecord};
 use weir_coordination::scheduler;
 use weir_coordination::update::{Drift, Resync, ResyncSchedule, is_inherent_rejection};
 use weir_types::ids::{Attempt, JobId, RequestId};
@@ -17,6 +17,7 @@ use super::Then;
 use super::context::Context;
 use super::replications::{PolledSource, SourceStatus, SourceWatch};
 use crate::event::Event;
+use crate::planning::following::Followed;
 use crate::planning::resyncs::ResyncOrder;
 
 /// The outcome of planning an automatic resync.
@@ -26,7 +27,7 @@ pub(crate) struct PlannedResync {
     attempt: Attempt,
     /// The reason why a table has halted, if the plan is only for halted tables.
     cause: Option<Error>,
-    update: Result<NewUpdate>,
+    followed: Result<Followed>,
 }
 
 /// The schedules of the automatic resyncs of all jobs.
@@ -61,17 +62,24 @@ impl Resyncs {
                 if watch.is_polling() {
                     continue;
                 }
+                watch.observe(now, job);
                 let drift = Drift { has_schema_change: watch.has_changed(), ..Drift::of(job, counters) };
                 let Ok(request) = RequestId::new(format!("resync-{}", uuid::Uuid::new_v4().simple())) else {
                     continue;
                 };
-                let Some(tables) = schedule.start(now, number, &drift) else {
+                let Some(mut tables) = schedule.start(now, number, &drift) else {
                     if !schedule.is_running() {
                         watch.poll(cx, job);
                     }
                     continue;
                 };
-                watch.forget_change();
+                let mut lost = drift.failed;
+                // A table that cannot be parked is copied again. If it fails once more, it fails the job.
+                let parked_max = if parks_tables(&job.graph) { job.sources.len().saturating_sub(1) } else { 0 };
+                while lost.len() > parked_max {
+                    tables.extend(lost.pop_last().map(|(table, _)| table));
+                }
+                let failures = watch.on_planning(now, job, &lost, schedule.failures());
                 let cause = drift.cause.filter(|_| tables == drift.halted);
                 let order = ResyncOrder {
                     id: request,
@@ -82,6 +90,7 @@ impl Resyncs {
                     is_automatic: true,
                     is_plan_only: false,
                     time_index: cx.core().time_index(id).with_retained(state, job),
+                    failures,
                 };
                 plan_resync(cx, order, cause);
             }
@@ -91,7 +100,7 @@ impl Resyncs {
     pub(super) fn on_source_polled(&mut self, cx: &mut Context, polled: PolledSource) {
         let Some(watch) = self.watches.get_mut(&polled.job) else { return };
         watch.on_polled(cx.clock().now(), &polled);
-        let PolledSource { job, attempt, status } = polled;
+        let PolledSource { job, attempt, status, .. } = polled;
         match status {
             Ok(SourceStatus::Current(problem)) => cx.set_replication_problem(&job, problem),
             Ok(SourceStatus::Changed) => {}
@@ -103,9 +112,9 @@ impl Resyncs {
     }
 
     pub(super) fn on_resync_planned(&mut self, cx: &mut Context, planned: PlannedResync) {
-        let PlannedResync { job, attempt, cause, update } = planned;
-        let error = match update {
-            Ok(update) => return cx.commit(Command::BeginUpdate(Box::new(update)), Then::Resync(job)),
+        let PlannedResync { job, attempt, cause, followed } = planned;
+        let error = match followed {
+            Ok(followed) => return self.begin_resync(cx, job, followed),
             Err(error) => error,
         };
         let behavior = cx.state(|state| Some(Replication::of(&state.jobs.get(&job)?.graph)?.behavior));
@@ -132,6 +141,27 @@ impl Resyncs {
         self.on_resync_begun(cx, &job, Err(error));
     }
 
+    fn begin_resync(&mut self, cx: &mut Context, job: JobId, followed: Followed) {
+        let now = cx.clock().now();
+        cx.state(|state| {
+            if let Some((watch, record)) = self.watches.get_mut(&job).zip(state.jobs.get(&job)) {
+                watch.on_planned(now, record, &followed);
+            }
+        });
+        if let Some(report) = followed.withheld.report() {
+            if cx.replication_problem(&job).is_none_or(|known| !known.message.contains(&report.message)) {
+                for (table, error) in &followed.withheld.0 {
+                    tracing::warn!(%job, table, %error, "a table is parked");
+                }
+            }
+            cx.set_replication_problem(&job, Some(report));
+        }
+        match followed.update {
+            Some((update, _)) => cx.commit(Command::BeginUpdate(Box::new(update)), Then::Resync(job)),
+            None => self.schedules.get_mut(&job).into_iter().for_each(ResyncSchedule::withdraw),
+        }
+    }
+
     pub(super) fn on_resync_begun(&mut self, cx: &mut Context, job: &JobId, result: Result<()>) {
         self.schedules.get_mut(job).into_iter().for_each(ResyncSchedule::planned);
         match result {
@@ -145,10 +175,12 @@ fn plan_resync(cx: &Context, order: ResyncOrder, cause: Option<Error>) {
     let planner = cx.services().planner.clone();
     let job = order.job.id.clone();
     let attempt = order.job.attempt;
-    tracing::info!(%job, tables = ?order.tables, "copying tables again that are out of sync");
+    if !order.tables.is_empty() {
+        tracing::info!(%job, tables = ?order.tables, "planning a resync of tables that are out of sync");
+    }
     cx.work(async move {
-        let update = Box::pin(planner.plan_resync(order)).await.map(|(update, _)| update);
-        Event::ResyncPlanned(Box::new(PlannedResync { job, attempt, cause, update }))
+        let followed = Box::pin(planner.plan_resync(order)).await;
+        Event::ResyncPlanned(Box::new(PlannedResync { job, attempt, cause, followed }))
     });
 }
 

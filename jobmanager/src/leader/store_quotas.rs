@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_types::quota::{QuotaLevel, StreamUsage};
 

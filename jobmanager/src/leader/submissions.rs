@@ -8,6 +8,7 @@ use weir_access::Caller;
 use weir_coordination::leader::{Event as CoreEvent, RestoreId, Unprepared};
 use weir_coordination::metadata::{Command, JobRecord, NewJob, RecoveryPoint, Reply, slots_needed};
 use weir_proto::pb::client::v1 as pb;
+use weir_proto::pb::client::v1::resume_job_request::Inheritance;
 use weir_service::failpoint;
 use weir_types::ids::{JobId, RequestId, SnapshotId};
 use weir_types::quota::or_default;
@@ -36,6 +37,8 @@ struct Submission {
     owner: String,
     /// The ended job that the new job resumes.
     predecessor: Option<JobId>,
+    /// Whether the new job continues only a part of its predecessor, which can then still be resumed.
+    is_part: bool,
     resumption: Option<Resumption>,
     /// The namespace and the name of the job, once it has been planned.
     planned_name: Option<(String, String)>,
@@ -193,6 +196,7 @@ impl Submissions {
         let submission = Submission {
             owner: request.owner.clone(),
             predecessor: origin.predecessor().cloned(),
+            is_part: matches!(origin, JobOrigin::ChangedJob(.., Inheritance::Part)),
             retries: Some(retries),
             ..Submission::default()
         };
@@ -239,8 +243,8 @@ impl Submissions {
                 submission.warnings.clone_from(&warnings);
                 submission.planned_name = Some((or_default(job.namespace.clone()), job.name.clone()));
                 let command = match submission.predecessor.clone() {
-                    Some(predecessor) => Command::ResumeJob { predecessor, job },
-                    None => Command::CreateJob(job),
+                    Some(predecessor) if !submission.is_part => Command::ResumeJob { predecessor, job },
+                    _ => Command::CreateJob(job),
                 };
                 cx.commit(command, Then::Submitted(request, id, warnings, to));
             }

@@ -4,8 +4,9 @@ use weir_coordination::leader;
 use weir_coordination::metadata::{Command, JobRecord, RecoveryPoint, Remedy, Reply, State};
 use weir_coordination::update::Resync;
 use weir_proto::pb::client::v1 as pb;
+use weir_proto::pb::client::v1::resume_job_request::Inheritance;
 use weir_types::ids::JobId;
-use weir_types::job::JobChange;
+use weir_types::job::{JobChange, JobState};
 use weir_types::migration::Tolerance;
 use weir_types::restore::ClaimMode;
 use weir_types::{Code, Error, Result};
@@ -46,8 +47,19 @@ pub(super) fn successor(
     point: Option<&RecoveryPoint>,
     request: pb::ResumeJobRequest,
 ) -> Result<(pb::SubmitRequest, JobOrigin)> {
-    let pb::ResumeJobRequest { request_id, sql, mut options, mut allow_non_restored_state, from_now, resync, .. } =
-        request;
+    let inheritance = request.inheritance();
+    let pb::ResumeJobRequest {
+        request_id,
+        sql,
+        mut options,
+        mut allow_non_restored_state,
+        from_now,
+        resync,
+        new_name,
+        ..
+    } = request;
+    let name = new_name.unwrap_or_else(|| job.name.clone());
+    check_inheritance(job, inheritance, &name, sql.is_some())?;
     if let Some(resync) = &resync {
         check_resync(job, resync, sql.is_some() || !options.is_empty())?;
     }
@@ -65,17 +77,18 @@ pub(super) fn successor(
         {
             options.entry(PARALLELISM.to_owned()).or_insert(value);
         }
-        JobOrigin::ChangedJob(job.id.clone(), tolerance)
+        JobOrigin::ChangedJob(job.id.clone(), tolerance, inheritance)
     } else if job.import.is_some() {
         // The plan in a snapshot lacks most options, so the stored script is planned again.
         options = job.graph.options.overrides.clone().into_iter().chain(options).collect();
-        JobOrigin::ChangedJob(job.id.clone(), tolerance)
+        JobOrigin::ChangedJob(job.id.clone(), tolerance, inheritance)
     } else if options.is_empty() {
         // Consent to drop state applies only to the snapshot for which it was given.
         let repeats_restore = point.is_some_and(|point| !point.own);
         allow_non_restored_state |=
             repeats_restore && job.restore.as_ref().is_some_and(|restore| restore.allow_non_restored_state);
         let mut plan = stored_plan(job)?;
+        plan.graph.name.clone_from(&name);
         if !repeats_restore {
             stored::withdraw_consent(&mut plan.graph);
         }
@@ -87,7 +100,7 @@ pub(super) fn successor(
         return Err(Error::invalid("options can be changed only together with a script")
             .with_hint("Pass the job's script too."));
     };
-    options.insert("pipeline.name".to_owned(), job.name.clone());
+    options.insert("pipeline.name".to_owned(), name);
     options.entry(PARALLELISM.to_owned()).or_insert_with(|| job.parallelism_wanted.to_string());
     if let Some(least) = job.graph.options.parallelism_min {
         options.entry("parallelism.min".to_owned()).or_insert_with(|| least.to_string());
@@ -104,6 +117,26 @@ pub(super) fn successor(
         ..pb::SubmitRequest::default()
     };
     Ok((request, origin))
+}
+
+/// Checks a request that renames a job, or continues only some of its statements.
+fn check_inheritance(job: &JobRecord, inheritance: Inheritance, name: &str, has_script: bool) -> Result<()> {
+    if name.is_empty() && !job.name.is_empty() {
+        return Err(Error::invalid("the new name of the job is empty"));
+    }
+    if job.graph.options.table_group.is_some() && (name != job.name || inheritance != Inheritance::All) {
+        return Err(Error::invalid("the job of a group of materialized tables cannot be renamed or split"));
+    }
+    if inheritance != Inheritance::All && !has_script {
+        return Err(Error::invalid("only a script can continue some of a job's statements"));
+    }
+    // Any other job may have written rows after its snapshot, which only its successor can undo.
+    if inheritance == Inheritance::Part && job.state != JobState::Stopped {
+        let message = format!("job {} is {}, and only a stopped job can be split", job.id, job.state);
+        return Err(Error::new(Code::FailedPrecondition, message)
+            .with_hint(format!("Continue it with `weir resume {}` first.", job.id)));
+    }
+    Ok(())
 }
 
 /// Checks a request to resume a job with halted tables, which the leader then copies again.

@@ -8,7 +8,7 @@ use weir_access::tokens;
 use weir_coordination::leader::{Config as CoreConfig, Core, Event as CoreEvent, Idleness, SlotChecks};
 use weir_coordination::metadata::{AccessChange, Command, RULES};
 use weir_coordination::scheduler::Config as SchedulerConfig;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_service::Shutdown;
 use weir_state::manifest::ABORT_MARKER_BYTES_MAX;
 use weir_store_client::StoreClient;

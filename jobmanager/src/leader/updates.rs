@@ -33,6 +33,7 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
         Err(error) => return answer(to, Err(error)),
     };
     let planner = cx.services().planner.clone();
+    let owner = order.request.owner.clone();
     cx.work(async move {
         let (calls, _) = WaitingCalls::new(caller.disconnect);
         let planned = calls.run(Box::pin(planner.plan_update(order))).await.and_then(|(update, warnings)| {
@@ -41,8 +42,11 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
             }
             Ok((update, warnings))
         });
-        let new_streams = match &planned {
-            Ok((update, _)) if plan_only && !checks_quotas => planner.new_streams_view(&update.plan.new.graph).await,
+        let (new_streams, keeps_results) = match &planned {
+            Ok((update, _)) if plan_only && !checks_quotas => (
+                planner.new_streams_view(&update.plan.new.graph).await,
+                planner.keeps_results(&owner, &update.plan).await,
+            ),
             _ => Default::default(),
         };
         let view = match planned {
@@ -56,6 +60,7 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
                 steps: update.steps.iter().map(to_client::update_step).collect(),
                 warnings,
                 new_streams,
+                keeps_results,
                 ..pb::JobUpdate::default()
             }),
         };
@@ -80,6 +85,7 @@ fn update_order(cx: &mut Context, request: pb::UpdateJobRequest, caller: &Update
         scope: AccessScope::new(&cx.services().config.access, caller.caller.clone(), &job.namespace),
         caller: caller.caller.clone(),
         slots: cx.core().scheduler().slots_within_reach(&id),
+        stored_rows: cx.core().stored_rows(&id),
         time_index: cx.state(|state| cx.core().time_index(&id).with_retained(state, &job)),
         output_error: commit_failure(cx, &id),
         job,
@@ -165,7 +171,7 @@ pub(super) fn update_view(cx: &Context, job: &JobId) -> Result<pb::JobUpdate> {
             records_total,
             failure: update.failure.as_ref().map(Into::into),
             warnings,
-            new_streams: Default::default(),
+            ..pb::JobUpdate::default()
         })
     })
 }

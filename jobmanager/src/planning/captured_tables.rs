@@ -13,9 +13,9 @@ use weir_coordination::update::UpdateDesign;
 use weir_store_client::StoreClient;
 use weir_types::connector::OptionEffect::{Key, Location, Range, Rows};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SourceSpec};
-use weir_types::ids::OperatorUid;
+use weir_types::ids::{ChainId, OperatorUid, Parallelism};
 use weir_types::input::ReplicationSlotId;
-use weir_types::snapshot::SourcePositions;
+use weir_types::snapshot::{OperatorSnapshot, SourcePositions};
 use weir_types::update::{ShadowRole, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
@@ -68,6 +68,10 @@ pub(super) async fn position_added(
             && has_position(store, source, &spec.connector, left).await?
         {
             source.splits.clone_from(&left.splits);
+        } else if new.options.table_group.is_some()
+            && replication_slot(&spec.connector).is_none_or(|slot| !slots(old).contains(&slot))
+        {
+            // A new table of a group has no past, and the old version does not release its log.
         } else if source.splits.iter().any(|split| spec.connector.kind.is_copied(split)) {
             let message = format!("an update cannot add the CDC table {} without an initial snapshot", spec.table);
             return Err(Error::new(Code::FailedPrecondition, message).with_hint(RESTORE_HINT));
@@ -108,15 +112,52 @@ impl Planner {
         new: &JobGraph,
     ) -> Vec<AddressChange> {
         let newest = self.node.read(|machine| machine.0.recovery_point(&job.id).map(|entry| entry.sources.clone()));
+        let mut sources = job.sources.clone();
+        for source in &mut sources {
+            if let Some(known) = newest.iter().flatten().find(|known| known.uid == source.uid) {
+                source.splits.clone_from(&known.splits);
+            }
+        }
+        Box::pin(Self::follow_addresses(store, &mut job.graph, &sources, new)).await
+    }
+
+    /// The same for the plan `old` of a snapshot with these `operators`.
+    pub(crate) async fn adopt_restored_addresses(
+        &self,
+        old: &mut JobGraph,
+        operators: &[OperatorSnapshot],
+        new: &JobGraph,
+    ) {
+        let source = |(operator, spec): (&Operator, &SourceSpec)| {
+            let stored = operators.iter().find(|stored| operator.uid.as_ref() == Some(&stored.uid))?;
+            Some(SourceRecord {
+                uid: stored.uid.clone(),
+                table: spec.table.clone(),
+                chain: ChainId(operator.id.0),
+                parallelism: Parallelism::ONE,
+                group: None,
+                splits: stored.splits.clone(),
+                backlog: Default::default(),
+            })
+        };
+        let sources: Vec<_> = captured(old).filter_map(source).collect();
+        Box::pin(Self::follow_addresses(&self.store, old, &sources, new)).await;
+    }
+
+    /// `sources` have the positions from which the tables of `graph` continue.
+    async fn follow_addresses(
+        store: &StoreClient,
+        graph: &mut JobGraph,
+        sources: &[SourceRecord],
+        new: &JobGraph,
+    ) -> Vec<AddressChange> {
         let mut changes = Vec::new();
-        for (operator, spec) in captured(&job.graph).collect::<Vec<_>>() {
+        for (operator, spec) in captured(graph).collect::<Vec<_>>() {
             let old = &spec.connector;
-            let Some(source) = job.sources.iter().find(|source| operator.uid.as_ref() == Some(&source.uid)) else {
+            let Some(source) = sources.iter().find(|source| operator.uid.as_ref() == Some(&source.uid)) else {
                 continue;
             };
-            let known = newest.iter().flatten().find(|known| known.uid == source.uid).cloned();
-            let position =
-                known.unwrap_or_else(|| SourcePositions { uid: source.uid.clone(), splits: source.splits.clone() });
+            let position = SourcePositions { uid: source.uid.clone(), splits: source.splits.clone() };
             let mut namesakes: Vec<_> = captured(new).map(|(_, spec)| &spec.connector).collect();
             namesakes.retain(|table| table.kind.identity(table) == old.kind.identity(old));
             if namesakes.iter().any(|table| address(table) == address(old)) {
@@ -130,7 +171,7 @@ impl Planner {
                 }
             }
         }
-        for table in job.graph.operators.iter_mut().filter_map(|operator| operator.spec.table_mut()) {
+        for table in graph.operators.iter_mut().filter_map(|operator| operator.spec.table_mut()) {
             let own_slot = replication_slot(table);
             let is_affected = |change: &&AddressChange| {
                 change.old == *table || (own_slot.is_some() && replication_slot(&change.old) == own_slot)

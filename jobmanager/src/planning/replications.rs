@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_connector_control::replication::{Evolution, SourceTables, discover, prepare_targets, updated_tables};
+use weir_connector_control::replication::{
+    Evolution, Preparation, SourceTables, discover, must_skip_triggers, prepare_targets, updated_tables,
+};
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::replication::{Discovery, Replication, endpoints};
+use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS, URL};
+use weir_connector_kinds::replication::{Discovery, PlannedTypes, Replication, endpoints};
 use weir_coordination::metadata::JobRecord;
 use weir_sql::{FileSchemas, PlanContext, PlanStep};
 use weir_types::connector::MASK;
@@ -14,7 +17,7 @@ use weir_types::ids::JobId;
 use weir_types::{Error, Result};
 
 use super::Planner;
-use crate::access::AccessScope;
+use crate::snapshots::restore::OpenedSnapshot;
 use crate::tables::checks;
 
 /// The time for listing the tables of a source.
@@ -30,43 +33,64 @@ pub(crate) async fn source_tables(graph: &JobGraph, replication: &Replication) -
         .map_err(|_| Error::unavailable("the source database does not respond"))?
 }
 
-/// Creates and alters the targets of `graph`, if it is a replication. `old` is the version that it replaces.
-pub(super) async fn prepare(graph: &mut JobGraph, old: Option<&JobGraph>) -> Result<()> {
-    let Some(mut replication) = Replication::of(graph) else { return Ok(()) };
-    let target = endpoints(graph)?.1.clone();
+/// Creates and alters the targets of `graph`, if it is a replication, and returns warnings. `old` is the version that it
+/// replaces, and `snapshot` the one that it is restored from.
+pub(super) async fn prepare(
+    graph: &mut JobGraph,
+    old: Option<&JobGraph>,
+    snapshot: Option<&OpenedSnapshot>,
+) -> Result<Vec<String>> {
+    let Some(mut replication) = Replication::of(graph) else { return Ok(Vec::new()) };
+    let (source, target) = endpoints(graph)?;
     // The objects of another target are not this plan's.
-    let has_same_target = |old: &&JobGraph| {
-        endpoints(old).is_ok_and(|(_, other)| {
-            other.text(weir_connector_kinds::jdbc::URL) == target.text(weir_connector_kinds::jdbc::URL)
-        })
-    };
-    let old = old
-        .filter(has_same_target)
-        .and_then(Replication::of)
-        .filter(|old| old.target_pattern == replication.target_pattern);
-    let (running, retired) = old.map(|old| (old.tables, old.retired)).unwrap_or_default();
+    let has_same_target = |old: &&JobGraph| endpoints(old).is_ok_and(|(_, other)| other.text(URL) == target.text(URL));
+    let old_graph = old.filter(has_same_target);
+    let old = old_graph.and_then(Replication::of).filter(|old| old.target_pattern == replication.target_pattern);
+    replication.prefilled = old.as_ref().map(|old| old.prefilled.clone()).unwrap_or_default();
     if replication.retired.is_empty() {
-        replication.retired = retired;
+        replication.retired = old.as_ref().map(|old| old.retired.clone()).unwrap_or_default();
     }
-    let prepared = Box::pin(prepare_targets(endpoints(graph)?, &mut replication, &running));
-    tokio::time::timeout(PREPARATION_TIMEOUT, prepared)
-        .await
-        .map_err(|_| Error::unavailable("the target does not respond"))??;
+    let preparation = Box::pin(prepare_in_time(graph, &mut replication, old.as_ref())).await?;
+    preparation.obstacles.check()?;
+    if !source.kind.copies_rows(source) || source.kind.is_bounded(source) {
+        replication.prefilled.clear();
+    } else if let (Some(snapshot), None) = (snapshot, &old) {
+        // The targets have the job's own rows, but those of a parked table are outdated.
+        let parked = snapshot.plan.as_deref().and_then(Replication::of).map(|plan| plan.parked).unwrap_or_default();
+        replication.prefilled.retain(|name| parked.iter().any(|table| table.qualified_name() == *name));
+    }
+    let is_watching = |graph| {
+        endpoints(graph).is_ok_and(|(source, _)| PlannedTypes::watched(source).is_some_and(|it| it.omitted.is_some()))
+    };
+    if !old_graph.is_none_or(is_watching) {
+        // The old version may skip the values of a column that is added before the switch.
+        replication.tables.iter_mut().for_each(|table| table.storage = None);
+    }
+    if Box::pin(must_skip_triggers((source, target), &replication)).await? {
+        skip_triggers(graph);
+    }
     replication.store_in(&mut graph.options);
-    Ok(())
+    Ok(preparation.warnings)
 }
 
-/// Returns the qualified names of the new tables whose targets cannot be created.
-pub(super) async fn rejected_tables(graph: &JobGraph, evolution: &Evolution) -> Result<Vec<String>> {
-    let mut rejected = Vec::new();
-    for table in evolution.next.tables.iter().filter(|table| evolution.added.contains(&table.qualified_name())) {
-        let mut alone = Replication { tables: vec![table.clone()], ..evolution.next.clone() };
-        match Box::pin(prepare_targets(endpoints(graph)?, &mut alone, &[])).await {
-            Err(error) if error.code.is_retryable() => return Err(error),
-            prepared => rejected.extend(prepared.is_err().then(|| table.qualified_name())),
+/// Prepares the targets of `plan`, which are reached like those of `graph`.
+pub(super) async fn prepare_in_time(
+    graph: &JobGraph,
+    plan: &mut Replication,
+    old: Option<&Replication>,
+) -> Result<Preparation> {
+    tokio::time::timeout(PREPARATION_TIMEOUT, Box::pin(prepare_targets(endpoints(graph)?, plan, old)))
+        .await
+        .map_err(|_| Error::unavailable("the target does not respond"))?
+}
+
+fn skip_triggers(graph: &mut JobGraph) {
+    let dead_letters = graph.dead_letter_operators();
+    for operator in graph.operators.iter_mut().filter(|operator| !dead_letters.contains(&operator.id)) {
+        if let OperatorSpec::Sink(sink) = &mut operator.spec {
+            sink.connector.options.insert(TRIGGERS.to_owned(), SKIP_TRIGGERS.to_owned());
         }
     }
-    Ok(rejected)
 }
 
 /// Returns the tables for the new script of a replication, if they differ from those that it has `found`.
@@ -95,13 +119,21 @@ pub(super) fn with_resync_hint(error: Error, graph: &JobGraph, predecessor: Opti
 
 impl Planner {
     /// Plans a job with the tables of `evolution`, and prepares their targets. Returns the graph and its `EXPLAIN` text.
-    ///
-    /// The stored script lacks its secrets, so the statement is derived from the job's tables.
     pub(super) async fn evolved(&self, job: &JobRecord, evolution: &Evolution) -> Result<(JobGraph, String)> {
-        let next = &evolution.next;
         evolution.check_has_tables()?;
+        let (mut graph, explain) = Box::pin(self.replication_graph(job, &evolution.next)).await?;
+        for warning in Box::pin(prepare(&mut graph, Some(&job.graph), None)).await? {
+            tracing::warn!(job = %job.id, warning, "planner warning");
+        }
+        checks::couple_related_sinks(&self.store, &mut graph).await;
+        Ok((graph, explain))
+    }
+
+    /// Plans a job with the tables of `next`. The stored script lacks its secrets, so the statement is derived from the job's
+    /// tables.
+    pub(super) async fn replication_graph(&self, job: &JobRecord, next: &Replication) -> Result<(JobGraph, String)> {
         let (source, target) = endpoints(&job.graph)?;
-        let statement = weir_sql::replication_statement(next, (source, target))?;
+        let statement = weir_sql::replication_statement(next, &job.graph)?;
         let mut overrides = weir_sql::assigned_settings(&job.sql);
         overrides.extend(job.graph.options.overrides.clone());
         overrides.retain(|_, value| value != MASK);
@@ -122,16 +154,23 @@ impl Planner {
         graph.options.parallelism_min = job.graph.options.parallelism_min;
         super::stored::withdraw_consent(&mut graph);
         next.store_in(&mut graph.options);
+        let dead_letters = graph.dead_letter_operators();
+        let old_dead_letters = job.graph.dead_letter_operators();
+        let old_table = |name: &str| {
+            let mut tables = old_dead_letters.iter().filter_map(|id| job.graph.operator(*id)?.spec.table());
+            tables.find(|(old, _)| *old == name).map(|(_, table)| table.clone())
+        };
         for operator in &mut graph.operators {
             match &mut operator.spec {
-                OperatorSpec::Source(scan) => AccessScope::confine_like(source, &mut scan.connector),
-                OperatorSpec::Sink(sink) => AccessScope::confine_like(target, &mut sink.connector),
+                OperatorSpec::Sink(sink) if dead_letters.contains(&operator.id) => {
+                    sink.connector =
+                        old_table(&sink.table).ok_or_else(|| Error::internal("a table for dead letters is new"))?;
+                }
+                OperatorSpec::Source(scan) => scan.connector.confine_like(source),
+                OperatorSpec::Sink(sink) => sink.connector.confine_like(target),
                 _ => {}
             }
         }
-        Box::pin(prepare(&mut graph, Some(&job.graph))).await?;
-        checks::couple_related_sinks(&self.store, &mut graph).await;
-        checks::check_tables(&self.store, &graph).await?;
         Ok((graph, planned.explain))
     }
 }

@@ -10,7 +10,7 @@ use weir_store_client::StoreClient;
 use weir_types::changelog::Takes;
 use weir_types::connector::{OptionEffect, Replay, SinkStorage};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
-use weir_types::ids::JobId;
+use weir_types::ids::{JobId, OperatorUid};
 use weir_types::migration::StateVerdict;
 use weir_types::restore::ColumnChange;
 use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SplitPosition};
@@ -64,6 +64,20 @@ fn table<'a>(graph: &'a JobGraph, uid: &str) -> Option<&'a ConnectorSpec> {
 
 fn range_options(table: &ConnectorSpec) -> impl Iterator<Item = (&String, &String)> {
     table.options.iter().filter(|(key, _)| table.effect(key) == OptionEffect::Range && table.non_default(key).is_some())
+}
+
+/// Returns the operators of `old` that feed none of the sinks that `new` continues. Dead letters are not results.
+pub(super) fn removed_operators(old: &JobGraph, new: &JobGraph) -> BTreeSet<OperatorUid> {
+    let dead_letters = old.dead_letter_operators();
+    let is_continued = |sink: &&Operator| {
+        matches!(sink.spec, OperatorSpec::Sink(_))
+            && !dead_letters.contains(&sink.id)
+            && new.operators.iter().any(|operator| operator.uid == sink.uid)
+    };
+    let needed = old.operators.iter().filter(is_continued).flat_map(|sink| old.ending_in(sink.id));
+    let needed: BTreeSet<_> = needed.map(|operator| operator.id).collect();
+    let removed = old.operators.iter().filter(|operator| !needed.contains(&operator.id));
+    removed.filter_map(|operator| operator.uid.clone()).collect()
 }
 
 /// Rejects a script whose state cannot be restored, or whose results would differ from those of a run from the start.

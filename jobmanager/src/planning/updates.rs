@@ -11,7 +11,9 @@ use weir_connector_kinds::replication::Replication;
 use weir_coordination::metadata::{
     JobRecord, JobVersion, NewUpdate, SnapshotEntry, SourceRecord, State, UpdatePlan, slots_needed,
 };
-use weir_coordination::update::{self, TimeIndex, UpdateDesign, UpdateInput, output_history, source_histories};
+use weir_coordination::update::{
+    self, RollbackSavepoint, TimeIndex, UpdateCommand, UpdateDesign, UpdateFacts, output_history, source_histories,
+};
 use weir_functions::codec::decode_logical;
 use weir_migration::FilterScope;
 use weir_proto::pb::client::v1 as pb;
@@ -24,16 +26,17 @@ use weir_types::ids::RequestId;
 use weir_types::migration::Tolerance;
 use weir_types::snapshot::OperatorSnapshot;
 use weir_types::spelling::{agreeing, plural};
-use weir_types::update::{OutputHistory, PartialResult};
+use weir_types::update::{OutputHistory, PartialResult, ShadowRole};
 use weir_types::version::VersionCause;
 use weir_types::{Code, Error, Result};
 
+use super::following::KnownFailures;
 use super::resyncs::{self, ResyncOrder};
 use super::{Planner, STORE_PATIENCE, UidAliases, captured_tables, replications, script, stored};
 use crate::access::AccessScope;
 use crate::snapshots::fit::{AGGREGATE_RULES, COMPUTED_WINDOWS, lost_columns, needs_computed_windows};
 use crate::tables::renewal::{NewerTables, with_new_login};
-use crate::tables::{checks, extents, identities, output, sources};
+use crate::tables::{checks, duplicates, extents, identities, output, sources};
 
 /// The default lifetime of the savepoint that an update takes.
 const SAVEPOINT_LIFETIME_MS: u64 = 60 * 60 * 1000;
@@ -52,6 +55,7 @@ pub(crate) struct UpdateOrder {
     /// The slots that the job can use, including its own.
     pub(crate) slots: usize,
     pub(crate) time_index: TimeIndex,
+    pub(crate) stored_rows: update::StoredRowCounts,
     /// The reason why the job's output could not be committed yet, without record data.
     pub(crate) output_error: Option<Error>,
 }
@@ -90,6 +94,7 @@ impl ResyncOrder {
             is_automatic: false,
             is_plan_only: request.plan_only,
             time_index: order.time_index.clone(),
+            failures: KnownFailures::default(),
         })
     }
 }
@@ -123,6 +128,8 @@ impl NewScript {
         }
         let (version, plan) = job.previous_version()?;
         let mut graph = stored::redeployed(&plan.graph, job.parallelism_wanted)?;
+        // The job may have been renamed since.
+        graph.name.clone_from(&job.name);
         graph.options.parallelism_min = job.graph.options.parallelism_min;
         stored::withdraw_consent(&mut graph);
         scope.confine(&mut graph).await?;
@@ -142,7 +149,8 @@ impl Planner {
     pub(crate) async fn plan_update(&self, mut order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
         let UpdateOrder { request, job, scope, .. } = &order;
         if let Some(resync) = &request.resync {
-            return Box::pin(self.plan_resync(ResyncOrder::requested(&order, resync)?)).await;
+            let planned = Box::pin(self.plan_resync(ResyncOrder::requested(&order, resync)?)).await?;
+            return planned.update.ok_or_else(|| Error::unavailable("the database has changed again"));
         }
         resyncs::check_none_pending(job)?;
         let planner = self.for_caller(scope);
@@ -154,6 +162,9 @@ impl Planner {
         // The new script runs in the owner's name.
         if request.owner != job.owner {
             order.caller.check_admin("updating the job of another user")?;
+        }
+        if script.graph.options.table_group.is_some() {
+            self.node.read(|machine| duplicates::check_slots_are_free(&machine.0, &script.graph, Some(job)))?;
         }
         let mut home = job.store.clone();
         if script.graph.has_streams() {
@@ -175,7 +186,7 @@ impl Planner {
             script.warnings.push(commit_warning(cause));
         }
         if !request.plan_only {
-            Box::pin(replications::prepare(&mut script.graph, Some(&job.graph))).await?;
+            script.warnings.extend(Box::pin(replications::prepare(&mut script.graph, Some(&job.graph), None)).await?);
         }
         script.identities = identities::identify(store, &job.graph, &script.graph).await?;
         let mut warnings = std::mem::take(&mut script.warnings);
@@ -187,12 +198,17 @@ impl Planner {
         }
         let design = |tolerance| Box::pin(planner.design(&order, &script, store, tolerance));
         let designed = match design(if request.from_now { Tolerance::FromNow } else { Tolerance::Exact }).await {
-            Err(error) if !request.from_now && error.code == Code::FailedPrecondition => {
+            Err(error)
+                if !request.from_now
+                    && error.code == Code::FailedPrecondition
+                    && job.graph.options.table_group.is_none() =>
+            {
                 Err(if design(Tolerance::FromNow).await.is_ok() { error.with_hint(FROM_NOW_HINT) } else { error })
             }
             designed => designed,
         };
-        let (mut design, explain) = designed?;
+        let (mut design, explain, source_warnings) = designed?;
+        warnings.extend(source_warnings);
         if !request.plan_only {
             Box::pin(self.renew_owned_slots(&addresses, &script.graph)).await?;
             Box::pin(self.prepare_captured_tables(store, job, *number, &mut design)).await?;
@@ -208,7 +224,8 @@ impl Planner {
         new.graph.record_identities(&script.identities);
         recipe.cause = Some(cause);
         recipe.renews_logins = renews_logins || !addresses.is_empty();
-        let lifetime_ms = request.keep_savepoint_ms.unwrap_or(SAVEPOINT_LIFETIME_MS);
+        let default_lifetime_ms = if job.graph.options.table_group.is_some() { 0 } else { SAVEPOINT_LIFETIME_MS };
+        let lifetime_ms = request.keep_savepoint_ms.unwrap_or(default_lifetime_ms);
         recipe.savepoint_lifetime_ms = Some(lifetime_ms);
         warnings.extend(retention_warning(store, job, lifetime_ms));
         warnings.extend(partial_warnings(&new.graph, &recipe.output));
@@ -231,19 +248,19 @@ impl Planner {
         ))
     }
 
-    /// Returns the design of an update, and the `EXPLAIN` text of its new version.
+    /// Returns the design of an update, the `EXPLAIN` text of its new version, and the warnings of its sources.
     async fn design(
         &self,
         order: &UpdateOrder,
         script: &NewScript,
         store: &StoreClient,
         tolerance: Tolerance,
-    ) -> Result<(UpdateDesign, String)> {
+    ) -> Result<(UpdateDesign, String, Vec<String>)> {
         let job = order.job.clone();
         let (graph, explain) = Box::pin(self.new_version(order, script, tolerance)).await?;
         check_slots(order, &graph)?;
         captured_tables::check_edits(&job.graph, &graph)?;
-        let mut sources = enumerate(store, &job, &graph).await?;
+        let (mut sources, mut warnings) = enumerate(store, &job, &graph).await?;
         let mut output = self.node.read(|machine| output_history(&machine.0, &job));
         for table in Box::pin(identities::emptied_tables(store, &graph, &script.identities, &output)).await {
             output.forget_table(&table);
@@ -265,76 +282,56 @@ impl Planner {
         reachable.sources.retain(|old| sources.iter().all(|source| source.uid != old.uid));
         let mut extents = extents::extents(store, &job.graph, &reachable.sources).await?;
         extents.extend(extents::extents(store, &graph, &sources).await?);
+        let is_truncated = |uid: &&String| extents[*uid].values().any(|extent| extent.head > 0);
+        let truncated: BTreeSet<String> =
+            extents.keys().filter(is_truncated).map(|uid| ShadowRole::Replay.uid(uid)).collect();
         let histories = self.node.read(|machine| source_histories(&machine.0, &job));
-        let savepoint = self.node.read(|machine| rollback_savepoint(&machine.0, order, &output));
+        let command = if order.request.rollback {
+            UpdateCommand::Rollback(tolerance, self.node.read(|machine| rollback_savepoint(&machine.0, order, &output)))
+        } else {
+            UpdateCommand::Edit(tolerance)
+        };
         let time_index = order.time_index.clone();
+        let stored_rows = order.stored_rows.clone();
         let identities = script.identities.clone();
         let number = order.number;
-        let is_rollback = order.request.rollback;
         let design = move || {
             let mut graph = graph;
             let window_changes = update::defer_window_changes(&job.graph, &mut graph, tolerance);
             let old = weir_migration::relocated(&job.graph, &graph, &identities);
-            let comparison = &weir_migration::compare(&old, &graph, tolerance)?;
-            let returning = update::with_former_starts(&job, &graph, &output, &identities, &sources);
-            let input = UpdateInput {
+            let facts = UpdateFacts {
                 job: &job,
                 number,
-                is_rollback,
-                accepts_stale_keys: false,
-                resync: None,
-                savepoint: None,
                 graph: &graph,
                 window_changes,
-                sources: if tolerance == Tolerance::FromNow { &sources } else { &returning },
-                comparison,
-                tolerance,
-                timings: weir_migration::sink_timings(&old, &graph)?,
+                fresh_sources: &sources,
+                // The tables of a group keep no rows of an earlier version, so it does not matter when these were written.
+                timings: match graph.options.table_group {
+                    Some(_) if tolerance != Tolerance::FromNow => Default::default(),
+                    _ => weir_migration::sink_timings(&old, &graph)?,
+                },
                 identities: &identities,
                 output,
                 histories,
                 extents,
                 compactions,
                 time_index,
+                stored_rows,
                 column_name: |expr| Some(decode_logical(expr).ok()?.try_as_col()?.name.clone()),
                 is_volatile: |expr| decode_logical(expr).is_ok_and(|expr| expr.is_volatile()),
             };
-            let exact = update::plan(&input);
-            if tolerance == Tolerance::FromNow && exact.is_err() {
-                // A changelog cannot be corrected for filtered state unless that state contains all of its results.
-                let comparison = &weir_migration::compare_with_scope(&old, &graph, tolerance, FilterScope::NewRows)?;
-                let input = UpdateInput { comparison, ..input };
-                let partial = update::plan(&input).or(exact);
-                if !is_rollback || !input.window_changes.is_empty() {
-                    return partial;
-                }
-                // A removed aggregation cannot start empty before its old table, but it can be rebuilt.
-                let comparison = &weir_migration::compare(&old, &graph, Tolerance::Exact)?;
-                let tolerance = Tolerance::Exact;
-                let input =
-                    UpdateInput { comparison, tolerance, accepts_stale_keys: true, sources: &returning, ..input };
-                let rebuilt = update::plan(&input).or_else(|_| update::plan(&UpdateInput { savepoint, ..input }));
-                return rebuilt.or(partial);
-            }
-            if tolerance != Tolerance::Exact || exact.as_ref().is_ok_and(|design| design.combined.is_none()) {
-                return exact;
-            }
-            // A TTL or a watermark applies only to new rows, unless another edit needs a rebuild that can include it.
-            let tolerant = &weir_migration::compare(&old, &graph, Tolerance::Settings)?;
-            let input = UpdateInput { comparison: tolerant, tolerance: Tolerance::Settings, ..input };
-            match (update::plan(&input), exact) {
-                (Ok(design), exact) if design.combined.is_none() || exact.is_err() => Ok(design),
-                (_, Err(error)) if savepoint.is_some() => {
-                    update::plan(&UpdateInput { comparison, tolerance, savepoint, ..input }).map_err(|_| error)
-                }
-                (_, exact) => exact,
-            }
+            update::plan(&facts, &command, &|strategy| {
+                let scope = if strategy.filters_stored_rows { FilterScope::AllRows } else { FilterScope::NewRows };
+                weir_migration::compare_with_scope(&old, &graph, strategy.tolerance, scope)
+            })
         };
         let design = self.run(&order.request.owner, design).await?;
         if design.combined.is_some() {
             Box::pin(check_restartable(store, &order.job.graph, script)).await?;
         }
-        Ok((design, explain))
+        warnings
+            .extend(design.combined.iter().flat_map(|combined| expired_input_warnings(order, combined, &truncated)));
+        Ok((design, explain, warnings))
     }
 
     /// Plans the new script with the job's table uids and join order.
@@ -385,11 +382,27 @@ impl Planner {
     }
 }
 
+/// Warns that a new table of a group lacks records that its other tables have read. `truncated` are uids of replays.
+fn expired_input_warnings(order: &UpdateOrder, combined: &JobVersion, truncated: &BTreeSet<String>) -> Vec<String> {
+    let is_replay_of = |replay: &SourceRecord, old: &SourceRecord| replay.uid == ShadowRole::Replay.uid(&old.uid);
+    let replays = combined.sources.iter().filter(|source| truncated.contains(&source.uid));
+    let replays = replays.filter(|replay| order.job.sources.iter().any(|old| is_replay_of(replay, old)));
+    let warning = |replay: &SourceRecord| {
+        format!(
+            "the oldest records of {} have been deleted, so the new rows can disagree with those of earlier tables; to \
+             include these records, read a materialized table that has them",
+            replay.table
+        )
+    };
+    replays.filter(|_| combined.graph.options.table_group.is_some()).map(warning).collect()
+}
+
 /// Returns the savepoint of the version to which a rollback returns, if it can still be restored.
-fn rollback_savepoint(state: &State, order: &UpdateOrder, history: &OutputHistory) -> Option<SnapshotEntry> {
+fn rollback_savepoint(state: &State, order: &UpdateOrder, history: &OutputHistory) -> Option<RollbackSavepoint> {
     let entry = state.snapshots.get(history.previous.as_ref()?.savepoint.as_ref()?)?;
     let is_own = entry.job == order.job.id || state.predecessors(&order.job.id).any(|job| *job == entry.job);
-    (order.request.rollback && is_own && entry.is_complete_and_whole()).then(|| entry.clone())
+    let SnapshotEntry { id, directory, sources, .. } = entry.clone();
+    (is_own && entry.is_complete_and_whole()).then_some(RollbackSavepoint { id, directory, sources })
 }
 
 /// Returns a request that submits the new script with the job's name and parallelism.
@@ -534,8 +547,8 @@ fn check_slots(order: &UpdateOrder, graph: &JobGraph) -> Result<()> {
     Ok(())
 }
 
-/// Finds the splits of the new version's sources. The names that the job itself holds count as free.
-async fn enumerate(store: &StoreClient, job: &JobRecord, graph: &JobGraph) -> Result<Vec<SourceRecord>> {
+/// Finds the splits and the warnings of the new version's sources. The names that the job itself holds count as free.
+async fn enumerate(store: &StoreClient, job: &JobRecord, graph: &JobGraph) -> Result<(Vec<SourceRecord>, Vec<String>)> {
     let part = |source: &SourceRecord| OperatorSnapshot {
         uid: source.uid.clone(),
         splits: source.splits.clone(),
@@ -543,5 +556,5 @@ async fn enumerate(store: &StoreClient, job: &JobRecord, graph: &JobGraph) -> Re
     };
     let known: Vec<_> = job.sources.iter().map(part).collect();
     let own = BTreeSet::from([job.id.clone()]);
-    Ok(sources::enumerate(store, &job.id, graph, Names::LookOver(&own), Some(&known)).await?.0)
+    sources::enumerate(store, &job.id, graph, Names::LookOver(&own), Some(&known)).await
 }

@@ -9,12 +9,14 @@ use prost::Message;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use weir_access::CallContext;
-use weir_coordination::metadata::slots_needed;
+use weir_coordination::metadata::{slots_needed, written_sinks};
+use weir_metadata_proto::writers::sinks_to_pb;
 use weir_proto::pb::access::v1 as logins;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_server::Client;
 use weir_service::Shutdown;
 use weir_types::job::JobState;
+use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
 use super::statements::{Replies, Statements};
@@ -22,9 +24,9 @@ use super::{artifacts, ask, status, tokens};
 use crate::access::{self, AccessScope, Authorizer, Made};
 use crate::cluster::members;
 use crate::disconnect::{self, Disconnect};
-use crate::event::{Answer, Event, Request as Asked, UpdateCaller};
+use crate::event::{Answer, Event, Request as Asked};
 use crate::handle::LeaderHandle;
-use crate::planning::Planner;
+use crate::planning::{Planner, inputs_digest, versions};
 use crate::tables::duplicates;
 
 /// The period within which the changes of a watched job are coalesced into one update.
@@ -100,23 +102,47 @@ impl Client for Service {
         request.request_id.clear();
         let subject = self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
         let reach = self.authorizer.reach(&call_context, &request.namespace);
-        let planned = self.planner.plan(&request, &reach).await;
+        let planned = super::earlier_scripts::plan(&self.planner, &request, &reach).await;
         let planned = self.authorizer.audit_denial(&call_context, &subject, planned).await.map_err(status)?;
-        let similar_jobs =
-            |graph| self.planner.node().read(|machine| duplicates::similar_jobs(&machine.0, &request.namespace, graph));
         let new_streams = match &planned.graph {
             Some(graph) => self.planner.new_streams_view(graph).await,
             None => Default::default(),
         };
+        let namespace = or_default(request.namespace.clone());
+        let declarations = self.planner.node().read(|machine| inputs_digest::declarations(&machine.0, &namespace));
+        let similar_jobs =
+            |graph| self.planner.node().read(|machine| duplicates::similar_jobs(&machine.0, &namespace, graph));
+        let similar_jobs = planned.graph.as_ref().map(similar_jobs).unwrap_or_default();
+        let caller = &call_context.caller;
+        let same_plans =
+            |graph| self.planner.node().read(|machine| versions::with_plan(&machine.0, caller, &namespace, graph));
+        let same_plans = planned.graph.as_ref().map(same_plans).unwrap_or_default().into_iter();
+        let same_plans =
+            same_plans.map(|(job, number)| pb::JobVersionRef { job_id: job.to_string(), number }).collect();
+        let script = request.sql;
+        let summarise = move || Ok((inputs_digest::digest(&script, &planned, declarations), planned));
+        let (inputs_digest, planned) = self.planner.run(&request.owner, summarise).await.map_err(status)?;
         Ok(Response::new(pb::ExplainReply {
             new_streams,
-            similar_jobs: planned.graph.as_ref().map(similar_jobs).unwrap_or_default(),
+            inputs_digest,
+            tables_read: inputs_digest::tables_read(&planned),
+            sinks: planned.graph.as_ref().map(written_sinks).map(sinks_to_pb).unwrap_or_default(),
+            similar_jobs,
+            same_plans,
+            exclusive_inputs: planned.graph.as_ref().map(duplicates::exclusive_inputs).unwrap_or_default(),
             text: planned.shown + &planned.explain,
             json: planned.explain_json.to_string(),
             warnings: planned.warnings,
             jobs: planned.jobs as u32,
             slots: planned.graph.as_ref().map_or(0, |graph| slots_needed(graph, graph.options.parallelism)),
         }))
+    }
+
+    async fn list_writers(
+        &self,
+        request: Request<pb::ListWritersRequest>,
+    ) -> Result<Response<pb::ListWritersReply>, Status> {
+        self.ask(request, Asked::Writers).await
     }
 
     async fn forecast_quotas(
@@ -168,6 +194,23 @@ impl Client for Service {
         Ok(Response::new(Box::pin(futures::StreamExt::take_until(replies, async move { shutdown.requested().await }))))
     }
 
+    async fn list_refreshes(
+        &self,
+        _request: Request<pb::ListRefreshesRequest>,
+    ) -> Result<Response<pb::ListRefreshesReply>, Status> {
+        reply(ask(&self.leader, |answer| Event::Request(Asked::Refreshes(answer))).await)
+    }
+
+    type WriteTableStream = super::writes::WriteReplies;
+
+    async fn write_table(
+        &self,
+        request: Request<tonic::Streaming<pb::WriteTableRequest>>,
+    ) -> Result<Response<Self::WriteTableStream>, Status> {
+        let (call_context, requests) = visited(request)?;
+        reply(Box::pin(self.statements.write_table(call_context, requests)).await)
+    }
+
     async fn plan_restore(
         &self,
         request: Request<pb::SubmitRequest>,
@@ -216,18 +259,18 @@ impl Client for Service {
     }
 
     async fn cancel_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobDetail>, Status> {
-        self.ask(request, Asked::Cancel).await
+        let (call_context, request) = visited(request)?;
+        reply(Box::pin(self.statements.cancel_job(&call_context, request)).await)
     }
 
     async fn suspend_job(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobDetail>, Status> {
-        self.ask(request, Asked::Suspend).await
+        let (call_context, request) = visited(request)?;
+        reply(Box::pin(self.statements.suspend_job(&call_context, request)).await)
     }
 
     async fn resume_job(&self, request: Request<pb::ResumeJobRequest>) -> Result<Response<pb::SubmitReply>, Status> {
-        let caller = CallContext::of(&request).map_err(status)?.caller;
-        let (_connected, disconnect) = disconnect::signal();
-        self.ask(request, move |request, to| Asked::Resume(Box::new(request), UpdateCaller { caller, disconnect }, to))
-            .await
+        let (call_context, request) = visited(request)?;
+        reply(Box::pin(self.statements.resume_job(&call_context, request)).await)
     }
 
     async fn list_job_versions(
@@ -257,14 +300,12 @@ impl Client for Service {
 
     async fn stop_job(&self, request: Request<pb::StopJobRequest>) -> Result<Response<pb::Snapshot>, Status> {
         let (call_context, request) = visited(request)?;
-        reply(self.authorizer.ask(&call_context, request, Asked::Stop).await.map_err(suggest_suspension))
+        reply(Box::pin(self.statements.stop_job(&call_context, request)).await.map_err(suggest_suspension))
     }
 
     async fn update_job(&self, request: Request<pb::UpdateJobRequest>) -> Result<Response<pb::JobUpdate>, Status> {
-        let caller = CallContext::of(&request).map_err(status)?.caller;
-        let (_connected, disconnect) = disconnect::signal();
-        self.ask(request, move |request, to| Asked::Update(Box::new(request), UpdateCaller { caller, disconnect }, to))
-            .await
+        let (call_context, request) = visited(request)?;
+        reply(Box::pin(self.statements.update_job(&call_context, request)).await)
     }
 
     async fn describe_update(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobUpdate>, Status> {

@@ -5,12 +5,12 @@
 use serde_json::json;
 use weir_access::{CallContext, calls};
 use weir_proto::pb::client::v1 as pb;
+use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_sql::{JobStatement, Planned, RESTORE_PATHS};
 use weir_types::quota::or_default;
 use weir_types::{Error, Result};
 
-use super::statements::Statements;
-use crate::event::Request;
+use super::statements::{Replies, Statements, replies};
 
 impl Statements {
     /// Executes a statement about jobs on behalf of the session in `submission`.
@@ -19,7 +19,7 @@ impl Statements {
         context: &CallContext,
         statement: JobStatement,
         submission: pb::SubmitRequest,
-    ) -> Result<pb::StatementDone> {
+    ) -> Result<Replies> {
         let pb::SubmitRequest { request_id, owner, namespace, session, .. } = submission.clone();
         let namespace = (!namespace.is_empty()).then_some(namespace);
         let mut done = pb::StatementDone { session, ..Default::default() };
@@ -28,13 +28,23 @@ impl Statements {
                 let request = pb::ListJobsRequest { namespace, ..Default::default() };
                 list(&self.authorizer.jobs(&as_call(context, "ListJobs")?, request).await?.jobs, &mut done);
             }
-            JobStatement::ShowTables => self.list_tables(&or_default(submission.namespace), &mut done),
+            JobStatement::ShowTables => {
+                let namespace = or_default(submission.namespace);
+                self.list_tables(&namespace, &self.table_conditions(context, &namespace).await, &mut done);
+            }
+            JobStatement::CreateTables(tables) => {
+                return Box::pin(self.create_tables(context, tables, &submission)).await;
+            }
             JobStatement::Table(statement) => {
                 Box::pin(self.control_table(context, statement, &submission, &mut done)).await?
             }
+            JobStatement::Wait(position) => Box::pin(self.wait_for(submission.namespace, position)).await?,
+            JobStatement::Index(statement) => {
+                Box::pin(self.change_indexes(context, statement, &submission, &mut done)).await?
+            }
             JobStatement::Cancel(job) => {
                 let request = pb::JobRequest { request_id, job, namespace, ..Default::default() };
-                let detail = self.authorizer.ask(&as_call(context, "CancelJob")?, request, Request::Cancel).await?;
+                let detail = Box::pin(self.cancel_job(&as_call(context, "CancelJob")?, request)).await?;
                 let id = detail.summary.unwrap_or_default().id;
                 done.text = format!("Job {id} is cancelled without a savepoint\n");
                 done.rows.push(json!({ "job id": id }).to_string());
@@ -42,12 +52,12 @@ impl Statements {
             JobStatement::Stop { job, drain } => {
                 let request = pb::StopJobRequest { request_id, job, drain, owner, namespace, ..Default::default() };
                 let pb::Snapshot { id, job, directory, .. } =
-                    self.authorizer.ask(&as_call(context, "StopJob")?, request, Request::Stop).await?;
+                    Box::pin(self.stop_job(&as_call(context, "StopJob")?, request)).await?;
                 done.text = format!("Job {job} stopped with savepoint {id} in {directory}\n");
                 done.rows.push(json!({ "job id": job, "savepoint": id, "savepoint path": directory }).to_string());
             }
         }
-        Ok(done)
+        Ok(replies(vec![Said::Done(done)]))
     }
 
     /// Copies the restore options of a script into its request, which the caller must authorise afterwards. Only a script

@@ -2,15 +2,27 @@
 //! decisions.
 
 mod artifacts;
+mod catalogue_drops;
+mod catalogue_edits;
 mod client;
 mod coordinator;
+mod earlier_scripts;
 mod forecast;
+mod group_creation;
+mod group_edits;
+mod group_tables;
+mod group_turns;
+mod index_statements;
+mod job_commands;
 mod job_statements;
 mod results;
+mod session_names;
 mod statements;
+mod table_conditions;
 mod table_statements;
 mod tokens;
 mod verification;
+mod writes;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -71,6 +83,7 @@ pub(crate) async fn serve(
         results: results.clone(),
         node: planner.node(),
         query_server,
+        group_turns: Default::default(),
     };
     let clients = Service {
         authorizer: authorizer.clone(),
@@ -130,7 +143,7 @@ fn status(error: Error) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use weir_replication::{Alone, Config, Node, NodeId};
+    use weir_raft_log::{Alone, Config, Node, NodeId};
 
     use super::*;
     use crate::cluster::metadata::Machine;

@@ -6,6 +6,7 @@
 //! job. If this JobManager is gone too, the sink cannot deliver its rows and the job fails.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
@@ -17,21 +18,21 @@ use weir_net::{Dial, Whom};
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::client_client::ClientClient;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_sql::{Planned, TableUse};
 use weir_types::access::Role;
 use weir_types::connector::SinkStorage;
 use weir_types::declared::DeclarationChange;
 use weir_types::graph::{Operator, OperatorSpec, SortColumn};
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::JobId;
 use weir_types::job::JobState;
 use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
+use super::group_turns::GroupTurns;
 use super::results::{Results, Waiting};
-use super::{ask, status, table_statements, verification};
+use super::{ask, catalogue_edits, status, table_statements, verification};
 use crate::access::Authorizer;
-use crate::access::idempotency::DECLARATION_PREFIX;
 use crate::cluster::metadata::Machine;
 use crate::disconnect;
 use crate::event::{Event, Request as Asked};
@@ -55,6 +56,7 @@ const ORDER_OF_ENDLESS: &str =
 pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<pb::ExecuteReply, Status>> + Send>>;
 
 /// The executor of SQL shell statements.
+#[derive(Clone)]
 pub(super) struct Statements {
     pub(super) authorizer: Authorizer,
     pub(super) leader: LeaderHandle,
@@ -62,6 +64,7 @@ pub(super) struct Statements {
     pub(super) results: Results,
     pub(super) node: Node<Machine>,
     pub(super) query_server: QueryServer,
+    pub(super) group_turns: Arc<GroupTurns>,
 }
 
 impl Statements {
@@ -70,7 +73,8 @@ impl Statements {
         // Require leadership: only the leader is certain to have all earlier declarations.
         self.leader.events().await?;
         let waiting = self.results.wait();
-        let pb::ExecuteRequest { request_id, statement, session, options, owner, namespace, target_query } = request;
+        let pb::ExecuteRequest { request_id, statement, session, options, owner, namespace, target_query, search_path } =
+            request;
         let mut submission = pb::SubmitRequest {
             request_id: if request_id.is_empty() { uuid::Uuid::new_v4().simple().to_string() } else { request_id },
             sql: if target_query.is_some() { verification::FRAME.to_owned() } else { statement },
@@ -81,7 +85,7 @@ impl Statements {
             client: waiting.query.clone(),
             ..pb::SubmitRequest::default()
         };
-        let declares = RequestId::new(format!("{DECLARATION_PREFIX}{}", submission.request_id))?;
+        let declares = catalogue_edits::request_id(&submission)?;
         let answered =
             self.node.read(|machine| machine.0.requests.get(&declares).map(|answered| answered.reply.clone()));
         if let Some(reply) = answered {
@@ -96,6 +100,7 @@ impl Statements {
         let is_viewer = call_context.caller.check_role(Role::Viewer, &or_default(submission.namespace.clone()));
         let hint = "A reader can only query and subscribe to the materialized tables that its roles name.";
         self.authorizer.audit_denial(&call_context, &subject, is_viewer.map_err(|error| error.with_hint(hint))).await?;
+        Box::pin(self.resolve_session_names(&mut submission, search_path)).await?;
         let reach = self.authorizer.reach(&call_context, &submission.namespace);
         let planned = self.planner.plan(&submission, &reach).await.and_then(|planned| {
             self.node.read(|machine| reach.check_owners(&machine.0, &planned.session_tables))?;
@@ -109,19 +114,12 @@ impl Statements {
         });
         let mut planned = self.authorizer.audit_denial(&call_context, &subject, planned).await?;
         if let Some(statement) = planned.job_statement.take() {
-            let done = Box::pin(self.control_jobs(&call_context, statement, submission)).await?;
-            return Ok(replies(vec![Said::Done(done)]));
+            return Box::pin(self.control_jobs(&call_context, statement, submission)).await;
         }
         if planned.graph.is_some() && !planned.is_explain && !planned.is_query {
             Box::pin(self.resolve_session_restore(&call_context, &mut planned, &mut submission)).await?;
         }
-        let changes = std::mem::take(&mut planned.changes);
-        if !changes.is_empty() {
-            let namespace = submission.namespace.clone();
-            let owner = self.owner_after(&submission, &changes, planned.statements)?;
-            let declare = Declare { request: Some(declares), namespace, owner, changes };
-            self.declare(&call_context, declare, &planned.stored_tables).await?;
-        }
+        Box::pin(self.change_catalogue(&call_context, &submission, &mut planned)).await?;
         let explained = if planned.is_explain { planned.explain.as_str() } else { "" };
         let done = pb::StatementDone {
             session: Some(planned.session.clone().into()),
@@ -165,7 +163,7 @@ impl Statements {
     }
 
     /// Returns the owner of the objects that `changes` stores. An object that is altered, replaced or renamed keeps its owner.
-    fn owner_after(
+    pub(super) fn owner_after(
         &self,
         submission: &pb::SubmitRequest,
         changes: &[DeclarationChange],
@@ -193,7 +191,12 @@ impl Statements {
 
     /// Applies changes to the declarations if the caller is authorised. Replacing or dropping a declaration also
     /// requires ownership.
-    async fn declare(&self, call_context: &CallContext, declare: Declare, tables: &[TableUse]) -> Result<()> {
+    pub(super) async fn declare(
+        &self,
+        call_context: &CallContext,
+        declare: Declare,
+        tables: &[TableUse],
+    ) -> Result<()> {
         let changed = declare.changes.iter().map(|change| match change {
             DeclarationChange::Create(new) => (new.kind, &new.name, true),
             DeclarationChange::Replace(new) => (new.kind, &new.name, false),
@@ -263,7 +266,7 @@ fn check_single_result(planned: &Planned) -> Result<()> {
     Ok(())
 }
 
-fn replies(said: Vec<Said>) -> Replies {
+pub(super) fn replies(said: Vec<Said>) -> Replies {
     Box::pin(stream::iter(said.into_iter().map(|event| Ok(pb::ExecuteReply { event: Some(event) }))))
 }
 
@@ -315,7 +318,7 @@ impl Query {
                 biased;
                 rows = self.waiting.next() => {
                     let said = match rows {
-                        Some(rows) => Ok(Said::Rows(pb::ResultRows { arrow: rows.arrow, changes: rows.changes })),
+                        Some(rows) => Ok(Said::Rows(pb::ResultRows { arrow: rows.arrow, changes: rows.changes, warnings: Vec::new() })),
                         None => self.end().await,
                     };
                     return Some((said.map(|event| pb::ExecuteReply { event: Some(event) }).map_err(status), self));
@@ -347,7 +350,7 @@ impl Query {
         let request = pb::JobRequest { job: self.job.to_string(), ..pb::JobRequest::default() };
         let detail = ask(&self.leader, |answer| Event::Request(Asked::Job(request, answer))).await;
         if let (Said::Done(done), Ok(detail)) = (&mut done, detail) {
-            done.warnings.extend(weir_views::jobs::source_warnings(&detail));
+            done.warnings.extend(weir_api_json::jobs::source_warnings(&detail));
         }
         Ok(done)
     }

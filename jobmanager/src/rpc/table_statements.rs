@@ -2,17 +2,17 @@
 //!
 //! Invariant: each statement is authorised and audited as the call that does the same to the table's job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use weir_access::{CallContext, Subject};
-use weir_coordination::metadata::{JobRecord, State};
+use weir_coordination::metadata::{CatalogueObject, JobRecord, State};
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::execute_reply::Event as Said;
 use weir_proto::pb::serving::v1::QueryRequest;
-use weir_sql::{DefinitionText, TableAction, TableStatement};
+use weir_sql::{DefinitionChange, TableAction, TableStatement};
 use weir_types::declared::{Declaration, ObjectKind, Session};
 use weir_types::graph::{JobGraph, OperatorSpec, Output};
 use weir_types::ids::JobId;
@@ -21,6 +21,7 @@ use weir_types::materialized::{MaterializedTable, TableChangelog};
 use weir_types::quota::or_default;
 use weir_types::{Code, Error, Result};
 
+use super::group_tables::GroupTable;
 use super::job_statements::as_call;
 use super::statements::{Replies, Statements};
 use super::{ask, status};
@@ -34,18 +35,21 @@ use crate::query_server::query_error;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The script that replaces that of a job.
-struct ScriptEdit {
-    sql: String,
+pub(super) struct ScriptEdit {
+    pub(super) sql: String,
     /// Whether the edit only removes a table, whose state may then be discarded.
-    drops_table: bool,
+    pub(super) drops_table: bool,
 }
 const TIME_ZONE: &str = "table.local-time-zone";
 
 /// The facts about a table's job that its statements need.
-struct Holder {
+pub(super) struct Holder {
     job: JobId,
     state: JobState,
     owner: String,
+    is_group: bool,
+    /// The tables whose inputs have been redefined since the job was planned.
+    pub(super) outdated: Vec<String>,
     script: String,
     settings: BTreeMap<String, String>,
     catalogue: Vec<Declaration>,
@@ -54,7 +58,7 @@ struct Holder {
 }
 
 impl Holder {
-    fn of(state: &State, job: &JobRecord, table: &str) -> Self {
+    pub(super) fn of(state: &State, job: &JobRecord, table: &str) -> Self {
         let graph = &job.graph;
         let outputs =
             graph.operators.iter().filter(|operator| graph.inputs(operator.id).any(|edge| edge.output == Output::Main));
@@ -66,6 +70,8 @@ impl Holder {
             job: job.id.clone(),
             state: job.state,
             owner: job.owner.clone(),
+            is_group: graph.options.table_group.is_some(),
+            outdated: state.outdated_tables(job),
             script: job.sql.clone(),
             settings: graph.options.overrides.clone(),
             catalogue: state.declared.of(&job.namespace),
@@ -86,38 +92,29 @@ impl Holder {
     }
 
     /// Returns the script with a table altered, or without it. Parsing needs the stack of a planning thread.
-    fn altered_script(
-        &self,
-        table: &str,
-        change: Option<(DefinitionText, String)>,
-    ) -> impl FnOnce() -> Result<String> + use<> {
+    fn altered_script(&self, table: &str, change: Option<DefinitionChange>) -> impl FnOnce() -> Result<String> + use<> {
         let script = self.script.clone();
         let catalogue = self.catalogue.clone();
         let table = table.to_owned();
-        move || {
-            weir_sql::alter_script(
-                &script,
-                catalogue,
-                &table,
-                change.as_ref().map(|(text, database)| (text.clone(), database.as_str())),
-            )
-        }
+        move || weir_sql::alter_script(&script, catalogue, &table, change)
     }
 }
 
-/// Returns the names of a namespace's materialized tables, and of the views whose statements mention one of these names.
+/// Returns the names of a namespace's materialized tables, and of the views that may read only such tables.
 fn served_names(state: &State, namespace: &str) -> Vec<String> {
     let jobs = state.table_jobs().filter(|job| job.namespace == namespace);
-    let mut names: Vec<String> = jobs.flat_map(|job| MaterializedTable::names(&job.graph)).map(str::to_owned).collect();
-    let declarations =
-        state.declared.iter().filter(|(own, _)| *own == namespace).map(|(_, record)| &record.declaration);
-    let mut views: Vec<&Declaration> = declarations.filter(|declared| declared.kind == ObjectKind::View).collect();
-    let mut searched = 0;
-    while let Some(name) = names.get(searched).and_then(|name| name.rsplit('.').next()).map(str::to_owned) {
-        names.extend(views.extract_if(.., |view| view.text.contains(&name)).map(|view| view.name.clone()));
-        searched += 1;
+    let mut names: BTreeSet<&str> = jobs.flat_map(|job| MaterializedTable::names(&job.graph)).collect();
+    // Without tables, the query server may not be running.
+    let views = state.declarations(namespace).filter(|declared| declared.kind == ObjectKind::View && !names.is_empty());
+    // A view of an earlier release has no inputs, and so is among them.
+    let mut views: Vec<&Declaration> = views.collect();
+    let is_served = |view: &Declaration, names: &BTreeSet<&str>| {
+        view.inputs.relations.iter().all(|name| names.contains(name.as_str()))
+    };
+    while let Some(served) = views.iter().position(|view| is_served(view, &names)) {
+        names.insert(&views.swap_remove(served).name);
     }
-    names
+    names.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns the warning for a query that has become a job, although it reads only materialized tables.
@@ -147,7 +144,10 @@ impl Statements {
         let names = self.node.read(|Machine(state)| served_names(state, &namespace));
         // The planner rejects and audits the queries of a caller without the role.
         let may_query = context.caller.rights.reads_tables(&namespace);
-        if !may_query || !weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str)) {
+        let writable = self.node.read(|Machine(state)| state.writable_tables(&namespace));
+        let is_served = weir_serving::may_read_tables(&submission.sql, names.iter().map(String::as_str))
+            || weir_serving::may_write_tables(&submission.sql, writable.iter().map(String::as_str));
+        if !may_query || !is_served {
             return Ok(None);
         }
         let session = submission.session.clone().unwrap_or_default();
@@ -164,6 +164,7 @@ impl Statements {
             user: context.caller.user.clone(),
             grants: context.caller.rights.grants(),
             log_index,
+            request_id: submission.request_id.clone(),
             shadowed_tables: session.temporary.iter().map(|declared| declared.name.clone()).collect(),
         };
         let mut replies = match self.query_server.query(request).await {
@@ -197,31 +198,44 @@ impl Statements {
     }
 
     /// Writes the result of `SHOW MATERIALIZED TABLES`.
-    pub(super) fn list_tables(&self, namespace: &str, done: &mut pb::StatementDone) {
+    pub(super) fn list_tables(
+        &self,
+        namespace: &str,
+        conditions: &BTreeMap<String, String>,
+        done: &mut pb::StatementDone,
+    ) {
         let mut rows = BTreeMap::new();
         self.node.read(|Machine(state)| {
             for job in state.table_jobs().filter(|job| job.namespace == namespace) {
-                let refreshed =
-                    state.newest_readable_snapshot(job).and_then(|entry| i64::try_from(entry.triggered_at.0).ok());
-                let refreshed = refreshed.and_then(chrono::DateTime::from_timestamp_millis);
-                let refreshed = refreshed.map(|time| time.format("%Y-%m-%dT%H:%M:%SZ").to_string());
                 let freshness = job.graph.options.checkpoint_interval_ms.unwrap_or_default();
                 let freshness = weir_service::units::TimeSpan::ms(freshness).to_string();
-                for name in MaterializedTable::names(&job.graph) {
-                    rows.insert(
-                        name.to_owned(),
-                        (job.state.to_string(), freshness.clone(), refreshed.clone(), job.id.to_string()),
-                    );
+                let group = &job.graph.options.table_group;
+                for part in state.table_jobs_of(job) {
+                    let refreshed = part.refreshed_at.and_then(|at| i64::try_from(at.0).ok());
+                    let refreshed = refreshed.and_then(chrono::DateTime::from_timestamp_millis);
+                    let refreshed = refreshed.map(|time| time.format("%Y-%m-%dT%H:%M:%SZ").to_string());
+                    let row = (part.state.to_string(), freshness.clone(), refreshed, job.id.to_string(), group.clone());
+                    rows.extend(part.tables.into_iter().map(|table| (table.name, row.clone())));
                 }
             }
         });
-        let line = |name: &str, status: &str, freshness: &str, time: &str, job: &str| {
-            format!("{job:32}  {status:10}  {freshness:9}  {time:20}  {}\n", weir_service::escape::one_line(name))
+        let line = |name: &str, status: &str, freshness: &str, time: &str, job: &str, group: &str| {
+            let name = weir_service::escape::one_line(name);
+            format!("{job:32}  {status:10}  {freshness:9}  {time:20}  {group:10}  {name}\n")
         };
-        done.text = line("table name", "status", "freshness", "refresh time", "job id");
-        for (name, (status, freshness, refreshed, job)) in rows {
-            done.text += &line(&name, &status, &freshness, refreshed.as_deref().unwrap_or("-"), &job);
-            let row = json!({ "table name": name, "status": status, "freshness": freshness, "refresh time": refreshed, "job id": job });
+        done.text = line("table name", "status", "freshness", "refresh time", "job id", "group");
+        for (name, (status, freshness, refreshed, job, group)) in rows {
+            let [time, shown_group] = [&refreshed, &group].map(|value| value.as_deref().unwrap_or("-"));
+            done.text += &line(&name, &status, &freshness, time, &job, shown_group);
+            let condition = conditions.get(&name);
+            done.text
+                .extend(condition.map(|condition| {
+                    format!("  {}\n", weir_service::escape::one_line(&format!("{name} {condition}")))
+                }));
+            let row = json!({
+                "table name": name, "status": status, "freshness": freshness, "refresh time": refreshed, "job id": job,
+                "group": group, "condition": condition,
+            });
             done.rows.push(row.to_string());
         }
     }
@@ -246,13 +260,28 @@ impl Statements {
                 Err(missing.with_hint("SHOW MATERIALIZED TABLES lists the tables."))
             };
         };
+        let subject = Subject { namespace: namespace.clone(), target: format!("materialized table {table}") };
+        if action == TableAction::Drop {
+            let checked = check_drops_tables(&context.caller, &subject.target, &namespace, &holder.owner);
+            self.authorizer.audit_denial(context, &subject, checked).await?;
+            let named = [CatalogueObject::Materialized(table.clone())];
+            self.node.read(|Machine(state)| state.dependencies(&namespace).dropped(&named, false))?;
+        }
+        if holder.is_group {
+            let table = GroupTable { context, submission, job: &holder.job, name: &table };
+            return Box::pin(self.control_group_table(table, action, done)).await;
+        }
         let job = holder.job.to_string();
         let request =
             pb::JobRequest { request_id: submission.request_id.clone(), job: job.clone(), ..Default::default() };
         if matches!(action, TableAction::Suspend | TableAction::Resume) && !holder.other_outputs.is_empty() {
             done.warnings.push(format!("job {job} also writes {}", holder.other_outputs.join(", ")));
         }
+        if matches!(action, TableAction::Alter(_) | TableAction::Drop) {
+            self.check_up_to_date(&holder.job, std::slice::from_ref(&table))?;
+        }
         match action {
+            TableAction::Rename(to) => self.rename_table(context, submission, &table, &to).await?,
             TableAction::ShowDefinition => {
                 let definition = move || weir_sql::materialized_definition(&holder.script, holder.catalogue, &table);
                 done.text = self.planner.run(&submission.owner, definition).await?;
@@ -261,17 +290,14 @@ impl Statements {
             TableAction::Suspend => {
                 drop(self.authorizer.ask(&as_call(context, "SuspendJob")?, request, Request::Suspend).await?)
             }
-            TableAction::Resume if holder.state == JobState::Failed => {
-                self.resume_with_current_declarations(context, &holder, submission, done).await?
+            TableAction::Resume => {
+                if holder.state.is_terminal() {
+                    self.resume_ended(context, &holder, submission, done).await?;
+                }
+                Box::pin(self.apply_declarations(context, &holder.job, None, submission, done)).await?
             }
-            TableAction::Resume if holder.state.is_terminal() => {
-                self.resume(context, &holder, None, submission, done).await?
-            }
-            TableAction::Resume => {}
-            TableAction::Alter(text) => {
-                let database = submission.session.as_ref().map(|session| session.database.clone()).unwrap_or_default();
-                let script =
-                    self.planner.run(&submission.owner, holder.altered_script(&table, Some((text, database)))).await?;
+            TableAction::Alter(change) => {
+                let script = self.planner.run(&submission.owner, holder.altered_script(&table, Some(change))).await?;
                 let edit = ScriptEdit { sql: script, drops_table: false };
                 self.replace_script(context, &holder, edit, submission, done).await.map_err(|error| {
                     match error.code {
@@ -283,19 +309,6 @@ impl Statements {
                 })?;
             }
             TableAction::Drop => {
-                let subject = Subject { namespace: namespace.clone(), target: format!("materialized table {table}") };
-                let checked = check_drops_tables(&context.caller, &subject.target, &namespace, &holder.owner);
-                self.authorizer.audit_denial(context, &subject, checked).await?;
-                let reader = |Machine(state): &Machine| {
-                    state.reader_of_table(&namespace, &table).map(|reader| format!("{} ({})", reader.id, reader.name))
-                };
-                if let Some(reader) = self.node.read(reader) {
-                    return Err(Error::new(
-                        Code::FailedPrecondition,
-                        format!("job {reader} reads materialized table {table}"),
-                    )
-                    .with_hint("Drop its tables or cancel it first."));
-                }
                 if holder.other_outputs.is_empty() {
                     self.drop_job(context, subject, &holder, request).await?;
                 } else {
@@ -314,7 +327,7 @@ impl Statements {
         Ok(())
     }
 
-    async fn drop_job(
+    pub(super) async fn drop_job(
         &self,
         context: &CallContext,
         subject: Subject,
@@ -339,7 +352,7 @@ impl Statements {
     }
 
     /// Updates the job and waits for the outcome. A failed job is resumed with the script, which may be its repair.
-    async fn replace_script(
+    pub(super) async fn replace_script(
         &self,
         context: &CallContext,
         holder: &Holder,
@@ -381,24 +394,29 @@ impl Statements {
         }
     }
 
-    /// Plans the script of a failed job again, because its repair may be an edit of a table or view in the catalogue.
-    async fn resume_with_current_declarations(
+    /// Resumes a job that has ended. Its script is planned again if it has failed or its inputs have been redefined,
+    /// because the earlier definitions may no longer work.
+    pub(super) async fn resume_ended(
         &self,
         context: &CallContext,
         holder: &Holder,
         submission: &pb::SubmitRequest,
         done: &mut pb::StatementDone,
     ) -> Result<()> {
+        if holder.state != JobState::Failed && holder.outdated.is_empty() {
+            return self.resume(context, holder, None, submission, done).await;
+        }
         let edit = || Some(ScriptEdit { sql: holder.script.clone(), drops_table: false });
         let plan = pb::ResumeJobRequest { plan_only: true, ..holder.resume_request(edit(), submission) };
         let Err(error) = self.ask_to_resume(context, plan).await else {
             return self.resume(context, holder, edit(), submission, done).await;
         };
-        done.warnings.push(format!("the job keeps its earlier definitions of tables and views: {}", error.message));
+        // The caller applies the new definitions to a suspended job by an update, which can rebuild state.
+        done.warnings.extend((holder.state == JobState::Failed).then(|| keeps_definitions(&error)));
         self.resume(context, holder, None, submission, done).await
     }
 
-    async fn resume(
+    pub(super) async fn resume(
         &self,
         context: &CallContext,
         holder: &Holder,
@@ -418,4 +436,13 @@ impl Statements {
         let resume = move |request, answer| Request::Resume(Box::new(request), caller, answer);
         self.authorizer.ask(&as_call(context, "ResumeJob")?, request, resume).await
     }
+}
+
+/// Returns the warning of a job that runs on although its inputs have been redefined.
+pub(super) fn keeps_definitions(reason: &Error) -> String {
+    format!(
+        "the job keeps its earlier definitions of tables and views: {}; to use the new ones, drop the materialized table and \
+         create it again, which reads its input again",
+        reason.message
+    )
 }

@@ -3,7 +3,7 @@
 use weir_access::Caller;
 use weir_coordination::update::{checked_targets, target_query};
 use weir_proto::pb::client::v1 as pb;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_sql::Planned;
 use weir_types::Result;
 

@@ -146,6 +146,7 @@ mod tests {
             parallelism: Parallelism::ONE,
             group: None,
             splits: vec![current],
+            backlog: Default::default(),
         };
         let aliases = choose(&candidates(&wanted, &held), &[source], &snapshot);
         uids(&graph(table, topics, brokers, aliases)).intersection(&uids(&before)).count()

@@ -109,8 +109,8 @@ fn check_manifest(directory: &str, manifest: &Manifest, names: &BTreeSet<String>
         Error::new(Code::Corrupt, format!("manifest {directory}/{MANIFEST} is damaged")).with_detail(what)
     };
     let mut seen = BTreeSet::new();
-    for StateFile { path, .. } in manifest.files() {
-        if path.contains(['/', '\\', '\0']) || path.starts_with('.') || !path.ends_with(EXTENSION) {
+    for StateFile { path, pack, .. } in manifest.files() {
+        if pack.is_some() || path.contains(['/', '\\', '\0']) || path.starts_with('.') || !path.ends_with(EXTENSION) {
             return Err(corrupt(format!("{path:?} is not a file name of a savepoint")));
         }
         if !seen.insert(path) {
@@ -229,17 +229,7 @@ mod tests {
     }
 
     fn file(path: &str) -> StateFile {
-        StateFile {
-            path: path.to_owned(),
-            table: "t".to_owned(),
-            bytes: 3,
-            rows: 0,
-            crc32c: 0,
-            deletes: false,
-            segments: None,
-            live_from: None,
-            blocks: Vec::new(),
-        }
+        StateFile { path: path.to_owned(), table: "t".to_owned(), bytes: 3, ..StateFile::default() }
     }
 
     async fn looked_at(directory: &str) -> Result<Examined> {

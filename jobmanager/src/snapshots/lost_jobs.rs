@@ -9,9 +9,10 @@ mod scan;
 use std::collections::BTreeMap;
 
 use weir_coordination::checkpoint::{Trigger, short};
-use weir_coordination::metadata::{Command, ImportedJob, JobImport, NewJob, Origin, SnapshotEntry};
+use weir_coordination::metadata::{Command, ImportedJob, JobImport, NewJob, Origin, SnapshotEntry, written_sinks};
+use weir_metadata_proto::writers::sinks_to_pb;
 use weir_proto::pb::client::v1 as pb;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_types::ids::{Attempt, ClusterId, JobId};
 use weir_types::output::CommittedSink;
 use weir_types::quota::or_default;
@@ -43,12 +44,7 @@ pub(crate) async fn import(
     if directories.is_empty() {
         directories = roots.into();
     }
-    // A savepoint that was imported on its own is in this cluster's directory, under another id.
-    let copies = node.read(|Machine(state)| {
-        let copies = state.snapshots.values().filter(|entry| entry.origin.is_some() && !state.is_imported(&entry.job));
-        copies.map(|entry| entry.nonce.0.clone()).collect()
-    });
-    let Scan { jobs, unreadable, mut warnings } = blocking(move || Scan::run(&directories, &cluster, &copies)).await?;
+    let Scan { jobs, unreadable, mut warnings } = search(&node, cluster, directories).await?;
     warnings.extend(unreadable.iter().map(|snapshot| format!("{} is skipped: {}", snapshot.directory, snapshot.error)));
     let mut views = Vec::new();
     for job in jobs.values() {
@@ -67,6 +63,37 @@ pub(crate) async fn import(
     }
     views.sort_by_key(|job| job.taken_at_ms);
     Ok(pb::ImportJobsReply { jobs: views, warnings })
+}
+
+/// Returns the sinks of the jobs that other clusters have run in a namespace, according to their snapshots below `roots`.
+///
+/// # Errors
+/// If a directory cannot be read.
+pub(crate) async fn writers(
+    node: Node<Machine>,
+    cluster: ClusterId,
+    roots: [String; 2],
+    namespace: String,
+) -> Result<Vec<pb::SinkWriter>> {
+    let found = search(&node, cluster, roots.into()).await?.jobs.into_values();
+    let writer = |job: FoundJob| pb::SinkWriter {
+        name: job.name,
+        job_id: job.id.to_string(),
+        submitted_at_ms: job.newest.taken_at.0,
+        sinks: job.graph.as_ref().map(written_sinks).map(sinks_to_pb).unwrap_or_default(),
+        lost_snapshot: Some(job.newest.directory),
+        ..pb::SinkWriter::default()
+    };
+    Ok(found.filter(|job| or_default(job.context.namespace.clone()) == namespace).map(writer).collect())
+}
+
+async fn search(node: &Node<Machine>, cluster: ClusterId, directories: Vec<String>) -> Result<Scan> {
+    // A savepoint that was imported on its own is in this cluster's directory, under another id.
+    let copies = node.read(|Machine(state)| {
+        let copies = state.snapshots.values().filter(|entry| entry.origin.is_some() && !state.is_imported(&entry.job));
+        copies.map(|entry| entry.nonce.0.clone()).collect()
+    });
+    blocking(move || Scan::run(&directories, &cluster, &copies)).await
 }
 
 /// Returns the reason to suspect that a job, or its successor, wrote output after the job's newest snapshot.

@@ -78,6 +78,7 @@ impl Planner {
         held.unfilled_sinks = weir_migration::unfilled_sinks(&old, graph);
         warnings.extend(held.unfilled_sinks.iter().map(|table| unfilled_warning(table)));
         weir_migration::relocate_for_restore(&mut old, graph);
+        Box::pin(self.adopt_restored_addresses(&mut old, &held.manifest.operators, graph)).await;
         held.plan = Some(old.clone());
         let [old_uids, new_uids] = [&old, &*graph]
             .map(|graph| graph.operators.iter().filter_map(|operator| operator.uid.clone()).collect::<Vec<_>>());

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use weir_coordination::metadata::{Command, State, moved};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_state::manifest::MANIFEST;
 use weir_state::{open_directory, open_store};
 use weir_types::Result;

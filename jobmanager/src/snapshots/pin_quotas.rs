@@ -4,7 +4,7 @@
 
 use weir_connector_control::Loss;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_types::quota::QuotaDimension::PinnedBytes;
 use weir_types::snapshot::{SnapshotKind, SnapshotState};

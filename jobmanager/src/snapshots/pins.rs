@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use weir_connector_control::{Catalogue, Loss, pinners};
 use weir_coordination::leader::Event as CoreEvent;
 use weir_coordination::metadata::State;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_service::Shutdown;
 use weir_store_client::StoreClient;
 

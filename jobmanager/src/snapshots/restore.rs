@@ -7,7 +7,7 @@ use weir_coordination::leader::Unprepared;
 use weir_coordination::metadata::{CommitStatus, SourceRecord, Taken};
 use weir_coordination::restore::{self, Planned, Restoring, Wanted, plan};
 use weir_functions::types;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_state::manifest::{Manifest, read_manifest};
 use weir_state::schema::{held_tables, kept_tables};
 use weir_state::{open_directory, open_store};

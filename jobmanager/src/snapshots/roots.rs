@@ -4,7 +4,7 @@
 //! would look as if all snapshots had been deleted.
 
 use weir_coordination::metadata::{Command, State};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_state::open_directory;
 use weir_types::ids::ClusterId;
 use weir_types::location::Location;

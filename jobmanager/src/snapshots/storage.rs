@@ -122,7 +122,7 @@ pub(crate) async fn measure(manifest: Manifest) -> Result<(Manifest, u64)> {
     .await
 }
 
-/// A file of a snapshot that is about to be published.
+/// A file or pack of a snapshot that is about to be published.
 #[derive(Clone)]
 struct WrittenFile {
     path: String,
@@ -138,9 +138,13 @@ struct WrittenFile {
 pub(crate) async fn check_written(directory: &str, manifest: &Manifest, placements: &[Placement]) -> Result<()> {
     let files = manifest.operators.iter().flat_map(|operator| &operator.files);
     let new = files.filter(|file| file.is_written_by(&manifest.snapshot));
-    let written =
-        |file: &StateFile| WrittenFile { path: file.path.clone(), bytes: file.bytes, subtask: file.subtask() };
-    let new: Vec<WrittenFile> = new.map(written).collect();
+    let written = |file: &StateFile| WrittenFile {
+        path: file.object_path().to_owned(),
+        bytes: file.object_bytes(),
+        subtask: file.subtask(),
+    };
+    let mut seen = BTreeSet::new();
+    let new: Vec<WrittenFile> = new.filter(|file| seen.insert(file.object_path())).map(written).collect();
     let is_local = Location::parse(directory)?.is_local();
     let each = new.len().div_ceil(LOOKS_MAX).max(if is_local { FILES_PER_LOOK_MIN } else { 1 });
     let looks = new.chunks(each).map(|files| {
@@ -249,6 +253,16 @@ pub(crate) async fn read_savepoint(saved: &SavedState) -> Result<Manifest> {
         let manifest = read_manifest(open_store(&directory)?.as_ref())?;
         check_named(&manifest, Some(&savepoint), &directory)?;
         Ok(manifest)
+    })
+    .await
+}
+
+/// Reads the script that a job had when it took a snapshot.
+pub(crate) async fn script(entry: SnapshotEntry) -> Result<Option<String>> {
+    blocking(move || {
+        let manifest = read_manifest(open_store(&entry.directory)?.as_ref())?;
+        check_named(&manifest, Some(entry.taken_as()), &entry.directory)?;
+        Ok(manifest.query)
     })
     .await
 }

@@ -20,8 +20,13 @@ const CONCURRENT_CHECKS: usize = 8;
 /// # Errors
 /// The first error that a retry would not resolve.
 pub(crate) async fn check_tables(store: &StoreClient, graph: &JobGraph) -> Result<Vec<String>> {
+    check_operators(store, graph.operators.iter().collect()).await
+}
+
+/// Like [`check_tables`], for some operators of a job.
+pub(crate) async fn check_operators(store: &StoreClient, operators: Vec<&Operator>) -> Result<Vec<String>> {
     let deadline = Instant::now() + CHECK_TIMEOUT;
-    let checks: Vec<_> = graph.operators.iter().map(|operator| check(store, operator, deadline)).collect();
+    let checks: Vec<_> = operators.into_iter().map(|operator| check(store, operator, deadline)).collect();
     let warnings: Vec<_> = futures::stream::iter(checks).buffered(CONCURRENT_CHECKS).try_collect().await?;
     Ok(warnings.into_iter().flatten().collect())
 }
@@ -79,8 +84,8 @@ async fn check(store: &StoreClient, operator: &Operator, deadline: Instant) -> R
     let Some(checker) = of(store, table.kind).tables else { return Ok(None) };
     let checking = async {
         match &operator.spec {
-            OperatorSpec::Source(scan) => checker.check_read(scan).await.map(|()| None),
-            OperatorSpec::LookupJoin(join) => checker.check_read(&join.table).await.map(|()| None),
+            OperatorSpec::Source(scan) => checker.check_read(scan).await,
+            OperatorSpec::LookupJoin(join) => checker.check_read(&join.table).await,
             OperatorSpec::Sink(sink) => checker.check_write(sink, &operator.schema).await,
             _ => Ok(None),
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use weir_connector_control::sources;
 use weir_coordination::metadata::{JobRecord, SourceRecord};
 use weir_coordination::restore::Extent;
-use weir_coordination::update::Compaction;
+use weir_coordination::update::{Compaction, backlog};
 use weir_store_client::StoreClient;
 use weir_types::deployment::SplitAssignment;
 use weir_types::graph::JobGraph;
@@ -25,6 +25,15 @@ pub(crate) async fn extents(
         extents.extend(connector.extents(&reads).await?);
     }
     Ok(extents)
+}
+
+/// Records the input that a new group must read before its tables are readable.
+pub(crate) async fn record_backlogs(store: &StoreClient, graph: &JobGraph, records: &mut [SourceRecord]) -> Result<()> {
+    if graph.options.table_group.is_some() {
+        let extents = extents(store, graph, records).await?;
+        records.iter_mut().for_each(|record| record.backlog = backlog(graph, record, &extents));
+    }
+    Ok(())
 }
 
 /// Returns the sources of a job whose logs are or may be compacted.

@@ -9,8 +9,9 @@ use futures::StreamExt;
 use weir_connector_control::of;
 use weir_coordination::metadata::State;
 use weir_store_client::StoreClient;
-use weir_types::connector::{TableIdentities, TableIdentity, TableRelation};
+use weir_types::connector::{RECORDED_IDENTITY, TableIdentities, TableIdentity, TableRelation};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
+use weir_types::ids::OperatorId;
 use weir_types::output::{CommittedSink, OutputTarget};
 use weir_types::update::OutputHistory;
 use weir_types::{Code, Error, Result};
@@ -96,6 +97,21 @@ fn compare_with_record(
             identities.doubt(table, &successor.connector);
         }
     }
+}
+
+/// Returns whether a sink of a running job still has the table that was recorded for it, and if so removes the record. The job
+/// can then alter the table, which changes its identity in some systems.
+pub(crate) async fn release_record(store: &StoreClient, graph: &mut JobGraph, sink: OperatorId) -> bool {
+    let found = sinks(graph).find(|(operator, _)| operator.id == sink);
+    let Some((uid, table)) = found.and_then(|(operator, sink)| Some((operator.uid.clone()?, &sink.connector))) else {
+        return false;
+    };
+    let Some(recorded) = graph.recorded_identity(&uid) else { return true };
+    let is_same = request(store, table).await.is_ok_and(|current| recorded.relation(&current) == TableRelation::Same);
+    if is_same {
+        graph.options.other.remove(&format!("{RECORDED_IDENTITY}{uid}"));
+    }
+    is_same
 }
 
 /// Returns the upsert tables of `new` that an earlier version has written, according to `history`, and that are empty now.

@@ -37,7 +37,7 @@ impl FileSampler {
         Self { permits: Arc::new(Semaphore::new(SAMPLES_MAX)), store }
     }
 
-    /// See [`inference::infer`], [`discover`] and [`catalog::read`].
+    /// See [`inference::infer`], [`inference::SubjectSchemas`], [`discover`] and [`catalog::read`].
     pub(crate) async fn infer(&self, table: ConnectorSpec, deadline: Instant) -> Result<Arc<FileSchema>> {
         let is_late = |_| Error::new(Code::Timeout, "the database did not respond in time");
         if let Some(discovery) = Discovery::requested_by(&table) {
@@ -47,6 +47,14 @@ impl FileSampler {
         if table.kind.descriptor().queries_database {
             let read = tokio::time::timeout_at(deadline.into(), Box::pin(catalog::read(&table))).await;
             return read.map_err(is_late)?.map(Arc::new);
+        }
+        let fetch = inference::SubjectSchemas::fetch(&table);
+        let subjects = tokio::time::timeout_at(deadline.into(), Box::pin(fetch)).await.map_err(|_| {
+            Error::new(Code::Timeout, "the schema of the table could not be fetched in time")
+                .with_hint("Check that the schema registry responds, or declare the table with its columns.")
+        })??;
+        if let Some(subjects) = subjects {
+            return self.run(deadline, move || subjects.infer().map(Arc::new)).await;
         }
         if !table.kind.descriptor().has_files
             && let Some(source) = weir_connector_control::of(&self.store, table.kind).splits

@@ -26,6 +26,18 @@ pub(crate) async fn enumerate(
     names: Names<'_>,
     snapshot: Option<&[OperatorSnapshot]>,
 ) -> Result<(Vec<SourceRecord>, Vec<String>)> {
+    enumerate_except(store, job, graph, names, snapshot, &BTreeSet::new()).await
+}
+
+/// Like [`enumerate`], but the sources with the uids `unasked` get their splits in the snapshot without a check.
+pub(crate) async fn enumerate_except(
+    store: &StoreClient,
+    job: &JobId,
+    graph: &JobGraph,
+    names: Names<'_>,
+    snapshot: Option<&[OperatorSnapshot]>,
+    unasked: &BTreeSet<OperatorUid>,
+) -> Result<(Vec<SourceRecord>, Vec<String>)> {
     let chains = graph.chain_of_each();
     let mut records = Vec::new();
     let mut all_warnings = Vec::new();
@@ -46,6 +58,7 @@ pub(crate) async fn enumerate(
                 match restored {
                     // The server may no longer have this position, and the source does not read from it.
                     Some(restored) if spec.connector.is_halted() => restored.into(),
+                    Some(restored) if unasked.contains(&uid) => restored.into(),
                     restored => {
                         let restored_splits = restored.as_deref();
                         connector
@@ -56,7 +69,15 @@ pub(crate) async fn enumerate(
             }
             (None, None) => return Err(Error::new(Code::Unsupported, format!("connector {kind} is not a source"))),
         };
-        records.push(SourceRecord { uid, table: spec.table.clone(), chain, parallelism, group, splits });
+        records.push(SourceRecord {
+            uid,
+            table: spec.table.clone(),
+            chain,
+            parallelism,
+            group,
+            splits,
+            backlog: Default::default(),
+        });
         all_warnings.extend(warnings);
     }
     Ok((records, all_warnings))

@@ -83,6 +83,11 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         }
         Command::BeginOutput { job } => Wire::BeginOutput(pb::JobOutput { job: job.to_string() }),
         Command::DropTables { job } => Wire::DropTables(pb::DropTables { job: job.to_string() }),
+        Command::SuspendTable { job, table_id, is_suspended } => Wire::SuspendTable(pb::SuspendTable {
+            job: job.to_string(),
+            table_id: table_id.clone(),
+            is_suspended: *is_suspended,
+        }),
         Command::DetachOutput { job } => Wire::DetachOutput(pb::JobOutput { job: job.to_string() }),
         Command::Finish { job, transactions, row_counts } => Wire::Finish(pb::Finish {
             job: job.to_string(),
@@ -134,6 +139,7 @@ pub fn encode_command(now: Millis, command: &Command) -> Vec<u8> {
         }
         Command::Artifact(key, change) => Wire::Artifact(super::artifacts::change_to_pb(key, change)),
         Command::Access(change) => Wire::Access(change.as_ref().into()),
+        Command::ChangeIndexes(command) => Wire::ChangeIndexes(command.as_ref().clone().into()),
         Command::Declare(declare) => Wire::Declare(declare.as_ref().clone().into()),
     };
     pb::Command { version: VERSION, now_ms: now.0, command: Some(wire) }.encode_to_vec()
@@ -202,6 +208,9 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         }
         Wire::BeginOutput(pb::JobOutput { job }) => Command::BeginOutput { job: JobId::new(job)? },
         Wire::DropTables(pb::DropTables { job }) => Command::DropTables { job: JobId::new(job)? },
+        Wire::SuspendTable(pb::SuspendTable { job, table_id, is_suspended }) => {
+            Command::SuspendTable { job: JobId::new(job)?, table_id, is_suspended }
+        }
         Wire::DetachOutput(pb::JobOutput { job }) => Command::DetachOutput { job: JobId::new(job)? },
         Wire::Finish(pb::Finish { job, transactions, row_counts }) => Command::Finish {
             job: JobId::new(job)?,
@@ -253,6 +262,7 @@ pub fn decode_command(bytes: &[u8]) -> Result<(Millis, Command)> {
         }
         Wire::Artifact(change) => super::artifacts::change_from_pb(change)?,
         Wire::Access(change) => Command::Access(Box::new(change.try_into()?)),
+        Wire::ChangeIndexes(command) => Command::ChangeIndexes(Box::new(command.try_into()?)),
         Wire::Declare(declare) => Command::Declare(Box::new(declare.try_into()?)),
     };
     Ok((Millis(now_ms), command))
@@ -373,7 +383,7 @@ impl TryFrom<pb::NewJob> for NewJob {
 /// there when they re-encode the job.
 pub(super) fn sources_to_pb(sources: &[SourceRecord], store: Option<&StoreId>) -> Vec<pb::Source> {
     let source = |source: &SourceRecord| {
-        let SourceRecord { uid, table, chain, parallelism, group, splits } = source;
+        let SourceRecord { uid, table, chain, parallelism, group, splits, backlog } = source;
         pb::Source {
             uid: uid.clone(),
             table: table.clone(),
@@ -385,6 +395,7 @@ pub(super) fn sources_to_pb(sources: &[SourceRecord], store: Option<&StoreId>) -
                 store: store.map(ToString::to_string),
             }),
             splits: splits.iter().map(Into::into).collect(),
+            backlog: backlog.clone().into_iter().collect(),
         }
     };
     sources.iter().map(source).collect()
@@ -394,7 +405,7 @@ impl TryFrom<pb::Source> for SourceRecord {
     type Error = Error;
 
     fn try_from(source: pb::Source) -> Result<Self> {
-        let pb::Source { uid, table, chain, parallelism, group, splits } = source;
+        let pb::Source { uid, table, chain, parallelism, group, splits, backlog } = source;
         let group = group.map(|pb::ReaderGroup { name, stream, store: _ }| -> Result<_> {
             Ok(ReaderGroup { name: GroupName::new(name)?, stream: stream.parse()? })
         });
@@ -405,6 +416,7 @@ impl TryFrom<pb::Source> for SourceRecord {
             parallelism: Parallelism::new(parallelism)?,
             group: group.transpose()?,
             splits: splits.into_iter().map(Into::into).collect(),
+            backlog: backlog.into_iter().collect(),
         })
     }
 }

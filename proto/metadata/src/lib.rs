@@ -12,6 +12,7 @@ pub mod commands;
 mod completion;
 mod declared;
 mod failure;
+mod indexes;
 mod input;
 mod job_history;
 mod output;
@@ -21,6 +22,7 @@ mod quota;
 mod recovery;
 pub mod state;
 mod update;
+pub mod writers;
 
 use weir_proto::convert::{all, required};
 

@@ -37,8 +37,10 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         clock,
         rules,
         declared,
+        indexes,
         artifacts,
         access,
+        writers,
     } = state;
     let request = |(id, answered): (&RequestId, &Answered)| pb::Request {
         id: id.to_string(),
@@ -67,8 +69,10 @@ pub fn encode_state(state: &State) -> Vec<u8> {
         clock: Some(pb::Clock { era: clock.era, set_at_ms: clock.set_at.0, newest_ms: clock.newest.0 }),
         rules: *rules,
         declared: declared.iter().map(Into::into).collect(),
+        indexes: super::indexes::indexes_to_pb(indexes),
         artifacts: artifacts.iter().map(super::artifacts::record_to_pb).collect(),
         access: (*access != Access::default()).then(|| access.into()),
+        writers: super::writers::writers_to_pb(writers),
     }
     .encode_to_vec()
 }
@@ -97,8 +101,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         clock,
         rules,
         declared,
+        indexes,
         artifacts,
         access,
+        writers,
     } = decode("state", bytes)?;
     check_version(version)?;
     let jobs: Vec<JobRecord> = all(jobs)?;
@@ -127,8 +133,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<State> {
         owned_slots: owned_slots.into_iter().map(super::input::slot_from_pb).collect::<Result<_>>()?,
         clock: Clock { era, set_at: Millis(set_at_ms), newest: Millis(newest_ms) },
         rules,
+        indexes: super::indexes::indexes_from_pb(indexes)?,
         artifacts: artifacts.into_iter().map(super::artifacts::record_from_pb).collect(),
         access: access.unwrap_or_default().try_into()?,
+        writers: super::writers::writers_from_pb(writers)?,
         declared: Declared::new(
             all::<_, Named>(declared)?.into_iter().map(|Named(namespace, record)| (namespace, record)),
         ),
@@ -170,6 +178,7 @@ impl From<&JobRecord> for pb::Job {
             versions,
             import,
             has_released_tables,
+            suspended_tables,
         } = job;
         Self {
             new_job: Some(pb::NewJob {
@@ -210,6 +219,10 @@ impl From<&JobRecord> for pb::Job {
             previous_plan: versions.previous.as_deref().map(Into::into),
             imported: import.as_ref().map(Into::into),
             has_released_tables: *has_released_tables,
+            suspended_tables: suspended_tables
+                .iter()
+                .map(|(id, snapshot)| (id.clone(), snapshot.to_string()))
+                .collect(),
         }
     }
 }
@@ -245,6 +258,7 @@ impl TryFrom<pb::Job> for JobRecord {
             previous_plan,
             imported,
             has_released_tables,
+            suspended_tables,
         } = job;
         let NewJob {
             request: _,
@@ -298,6 +312,10 @@ impl TryFrom<pb::Job> for JobRecord {
             versions: versions_from_pb(version_history.as_deref(), previous_plan)?,
             import: imported.map(TryInto::try_into).transpose()?,
             has_released_tables,
+            suspended_tables: suspended_tables
+                .into_iter()
+                .map(|(id, snapshot)| Ok((id, SnapshotId::new(snapshot)?)))
+                .collect::<Result<_>>()?,
         })
     }
 }

@@ -15,8 +15,8 @@ use weir_types::ids::{
 };
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::{
-    Barrier, OffsetContext, OperatorSnapshot, Released, Segments, SnapshotKind, SnapshotTimings, SplitPosition,
-    StateBlock, StateFile, StopMode, SubtaskSnapshot, TtlProgress,
+    Barrier, OffsetContext, OperatorSnapshot, PackSlice, Released, Segments, SnapshotKind, SnapshotTimings,
+    SplitPosition, StateBlock, StateFile, StopMode, SubtaskSnapshot, TtlProgress,
 };
 use weir_types::split_state::SplitState;
 use weir_types::transaction::{PreparedTransaction, SinkTransaction};
@@ -209,9 +209,13 @@ impl TryFrom<pb::StateBlock> for StateBlock {
 
 impl From<&StateFile> for pb::StateFile {
     fn from(file: &StateFile) -> Self {
-        let StateFile { path, table, bytes, rows, crc32c, deletes, segments, live_from, blocks } = file;
+        let StateFile { path, pack, table, bytes, rows, crc32c, deletes, erases, level, segments, live_from, blocks } =
+            file;
         Self {
             path: path.clone(),
+            pack: pack.clone().map(|PackSlice { path, bytes, offset }| pb::PackSlice { path, bytes, offset }),
+            erases: *erases,
+            level: *level,
             table: table.clone(),
             bytes: *bytes,
             rows: *rows,
@@ -228,9 +232,36 @@ impl TryFrom<pb::StateFile> for StateFile {
     type Error = Error;
 
     fn try_from(file: pb::StateFile) -> Result<Self> {
-        let pb::StateFile { path, table, bytes, rows, crc32c, blocks, deletes, segments, live_from } = file;
+        let pb::StateFile {
+            path,
+            table,
+            bytes,
+            rows,
+            crc32c,
+            blocks,
+            deletes,
+            segments,
+            live_from,
+            pack,
+            erases,
+            level,
+        } = file;
+        let pack = pack.map(|pb::PackSlice { path, bytes, offset }| PackSlice { path, bytes, offset });
         let segments = segments.map(|pb::Segments { first, last }| Segments { first, last });
-        Ok(Self { path, table, bytes, rows, crc32c, deletes, segments, live_from, blocks: all(blocks)? })
+        Ok(Self {
+            path,
+            pack,
+            table,
+            bytes,
+            rows,
+            crc32c,
+            deletes,
+            erases,
+            level,
+            segments,
+            live_from,
+            blocks: all(blocks)?,
+        })
     }
 }
 
@@ -264,6 +295,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             prepared,
             written_keys,
             output_position,
+            failed_rows,
         } = snapshot;
         Self {
             uid: uid.clone(),
@@ -273,6 +305,7 @@ impl From<&OperatorSnapshot> for pb::OperatorSnapshot {
             prepared: prepared.clone().map(Into::into),
             written_keys: written_keys.clone().into(),
             output_position: output_position.clone(),
+            failed_rows: failed_rows.iter().map(Into::into).collect(),
             released: released.iter().map(Into::into).collect(),
             latest_window_end_ms: *latest_window_end_ms,
             expired_before_ms: *expired_before_ms,
@@ -297,6 +330,7 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             released,
             written_keys,
             output_position,
+            failed_rows,
             latest_window_end_ms,
             expired_before_ms,
             ttl,
@@ -316,6 +350,7 @@ impl TryFrom<pb::OperatorSnapshot> for OperatorSnapshot {
             prepared: prepared.map(Into::into),
             written_keys: written_keys.into(),
             output_position,
+            failed_rows: all(failed_rows)?,
         })
     }
 }

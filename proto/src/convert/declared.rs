@@ -1,6 +1,6 @@
 //! Converts the declarations that all scripts share, and the state of a SQL shell session.
 
-use weir_types::declared::{Declaration, ObjectKind, Session};
+use weir_types::declared::{Declaration, Inputs, ObjectKind, Session};
 use weir_types::{Error, Result};
 
 use super::all;
@@ -8,8 +8,10 @@ use crate::pb::client::v1 as pb;
 
 impl From<Declaration> for pb::Declaration {
     fn from(declaration: Declaration) -> Self {
-        let Declaration { kind, name, text, database } = declaration;
-        Self { kind: kind.to_string(), name, text, database }
+        let Declaration { kind, name, text, database, inputs } = declaration;
+        let input_relations = inputs.relations.into_iter().collect();
+        let input_functions = inputs.functions.into_iter().collect();
+        Self { kind: kind.to_string(), name, text, database, input_relations, input_functions }
     }
 }
 
@@ -17,8 +19,12 @@ impl TryFrom<pb::Declaration> for Declaration {
     type Error = Error;
 
     fn try_from(declaration: pb::Declaration) -> Result<Self> {
-        let pb::Declaration { kind, name, text, database } = declaration;
-        Ok(Self { kind: object_kind(&kind)?, name, text, database })
+        let pb::Declaration { kind, name, text, database, input_relations, input_functions } = declaration;
+        let inputs = Inputs {
+            relations: input_relations.into_iter().collect(),
+            functions: input_functions.into_iter().collect(),
+        };
+        Ok(Self { kind: object_kind(&kind)?, name, text, database, inputs })
     }
 }
 
@@ -55,6 +61,7 @@ mod tests {
             name: format!("db.{kind}"),
             text: "CREATE …".to_owned(),
             database: "db".to_owned(),
+            inputs: Inputs { relations: ["t".to_owned()].into(), functions: ["f".to_owned()].into() },
         };
         let session = Session {
             settings: [("a".to_owned(), "b".to_owned())].into(),

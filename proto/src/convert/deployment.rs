@@ -269,7 +269,7 @@ mod tests {
                 name: "n".into(),
                 options: JobOptions::default(),
                 operators: vec![],
-                edges: vec![],
+                edges: Default::default(),
                 expression_version: "datafusion-proto 55".into(),
             },
             placements: vec![Placement {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use arrow_schema::{Schema, SchemaRef};
 use prost::Message;
 use weir_stored::pb::schema::v1 as stored;
+use weir_types::changelog::Changelog;
 use weir_types::graph::{
-    CalcSpec, Edge, Exchange, JobGraph, Operator, OperatorSpec, Output, ScalarExpr, TemporalFilterSpec,
+    CalcSpec, ChangeConversion, Edge, Exchange, JobGraph, Operator, OperatorSpec, Output, ScalarExpr,
+    TemporalFilterSpec,
 };
 use weir_types::ids::{OperatorId, Parallelism};
 use weir_types::{Code, Error, Result};
@@ -130,6 +132,16 @@ impl From<&Operator> for pb::Operator {
             OperatorSpec::Join(join) => pb::operator::Spec::Join(join.into()),
             OperatorSpec::LookupJoin(join) => pb::operator::Spec::LookupJoin(join.as_ref().into()),
             OperatorSpec::Unnest(unnest) => pb::operator::Spec::Unnest(unnest.into()),
+            OperatorSpec::Conversion(ChangeConversion::ToRows { key }) => {
+                pb::operator::Spec::ToRows(pb::ToRows { key: columns(key) })
+            }
+            OperatorSpec::Conversion(ChangeConversion::FromRows { changes, key }) => {
+                pb::operator::Spec::FromRows(pb::FromRows {
+                    has_updates: changes.update_after,
+                    has_deletes: changes.delete,
+                    key: columns(key),
+                })
+            }
             OperatorSpec::Call(call) => pb::operator::Spec::Call(call.into()),
             OperatorSpec::Sink(sink) => pb::operator::Spec::Sink(sink.into()),
         };
@@ -162,6 +174,13 @@ impl TryFrom<pb::Operator> for Operator {
             pb::operator::Spec::Join(join) => OperatorSpec::Join(join.try_into()?),
             pb::operator::Spec::LookupJoin(join) => OperatorSpec::LookupJoin(Box::new(join.try_into()?)),
             pb::operator::Spec::Unnest(unnest) => OperatorSpec::Unnest(unnest.try_into()?),
+            pb::operator::Spec::ToRows(pb::ToRows { key }) => {
+                OperatorSpec::Conversion(ChangeConversion::ToRows { key: indices(key) })
+            }
+            pb::operator::Spec::FromRows(pb::FromRows { has_updates, has_deletes, key }) => {
+                let changes = Changelog { update_before: has_updates, update_after: has_updates, delete: has_deletes };
+                OperatorSpec::Conversion(ChangeConversion::FromRows { changes, key: indices(key) })
+            }
             pb::operator::Spec::Call(call) => OperatorSpec::Call(call.into()),
             pb::operator::Spec::Sink(sink) => OperatorSpec::Sink(sink.try_into()?),
         };

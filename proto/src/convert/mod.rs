@@ -17,6 +17,7 @@ pub mod graph;
 pub mod group;
 mod input;
 mod job_history;
+mod refresh;
 pub mod store;
 pub mod transaction;
 mod update;

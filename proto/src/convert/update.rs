@@ -13,10 +13,12 @@ fn malformed(error: serde_json::Error) -> Error {
 
 impl From<&Handover> for control::Handover {
     fn from(handover: &Handover) -> Self {
-        let Handover { previous, seeded_edges, corrections, abandoned, holds_sources, taken_at } = handover;
+        let Handover { previous, seeded_edges, seeds_in_background, corrections, abandoned, holds_sources, taken_at } =
+            handover;
         Self {
             previous: Some(previous.into()),
             seeded_edges: seeded_edges.clone(),
+            seeds_in_background: *seeds_in_background,
             corrections: serde_json::to_string(corrections).unwrap_or_default(),
             abandoned: abandoned.as_ref().map(Into::into),
             holds_sources: *holds_sources,
@@ -29,10 +31,19 @@ impl TryFrom<control::Handover> for Handover {
     type Error = Error;
 
     fn try_from(handover: control::Handover) -> Result<Self> {
-        let control::Handover { previous, seeded_edges, corrections, abandoned, holds_sources, taken_at_ms } = handover;
+        let control::Handover {
+            previous,
+            seeded_edges,
+            seeds_in_background,
+            corrections,
+            abandoned,
+            holds_sources,
+            taken_at_ms,
+        } = handover;
         Ok(Self {
             previous: required("previous graph", previous)?.try_into()?,
             seeded_edges,
+            seeds_in_background,
             corrections: serde_json::from_str(&corrections).map_err(malformed)?,
             abandoned: abandoned.map(TryInto::try_into).transpose()?,
             holds_sources,

@@ -2,7 +2,34 @@
 
 from ._client import Client
 from ._errors import WeirError
-from ._models import Job, JobUpdate, JobVersion, NewRecord, Record, Snapshot
+from ._models import (
+    Appended,
+    Job,
+    JobUpdate,
+    JobVersion,
+    LineageObject,
+    MaterializedTable,
+    NewRecord,
+    Record,
+    Snapshot,
+    TableCondition,
+    TableDescription,
+)
 from ._results import Result
 
-__all__ = ["Client", "Job", "JobUpdate", "JobVersion", "NewRecord", "Record", "Result", "Snapshot", "WeirError"]
+__all__ = [
+    "Appended",
+    "Client",
+    "Job",
+    "JobUpdate",
+    "JobVersion",
+    "LineageObject",
+    "MaterializedTable",
+    "NewRecord",
+    "Record",
+    "Result",
+    "Snapshot",
+    "TableCondition",
+    "TableDescription",
+    "WeirError",
+]

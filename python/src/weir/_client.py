@@ -12,7 +12,18 @@ from typing import Literal
 from urllib.parse import quote
 
 from ._errors import WeirError
-from ._models import Job, JobUpdate, JobVersion, JsonObject, NewRecord, Record, Snapshot
+from ._models import (
+    Appended,
+    Job,
+    JobUpdate,
+    JobVersion,
+    JsonObject,
+    MaterializedTable,
+    NewRecord,
+    Record,
+    Snapshot,
+    TableDescription,
+)
 from ._results import Result, report_warnings
 from ._transport import Events, Transport, read_events, read_object
 from ._values import frame_rows, parameter
@@ -334,6 +345,15 @@ class Client:
         """Lists the names of the persistent tables in the default database."""
         return [table["name"] for table in self._list("tables", "name")]
 
+    def materialized_tables(self) -> list[MaterializedTable]:
+        """Lists the materialized tables, materialized views and writable tables of all databases, ordered by name."""
+        return [MaterializedTable.from_json(table) for table in self._list("materialized-tables", "name")]
+
+    def describe_table(self, table: MaterializedTable | str) -> TableDescription:
+        """Describes a materialized table. Outside the default database, its name is `DATABASE.TABLE`."""
+        name, scope = (table, self._scope) if isinstance(table, str) else (table.name, {"namespace": table.namespace})
+        return TableDescription.from_json(self.request("GET", f"materialized-tables/{_segment(name)}", None, scope))
+
     def streams(self) -> list[str]:
         """Lists the names of streams."""
         return [stream["name"] for stream in self._list("streams", "name")]
@@ -363,16 +383,30 @@ class Client:
         """Deletes a stream if it exists."""
         self.request("DELETE", _stream_path(stream), None, {"force": force})
 
-    def append(self, stream: str, records: Iterable[object], *, idempotency_key: str | None = None) -> int:
-        """Appends values, `NewRecord`s or a data frame's rows in batches of about 1 MiB, and returns their number."""
+    def append(self, stream: str, records: Iterable[object], *, idempotency_key: str | None = None) -> Appended:
+        """Appends values, `NewRecord`s or a data frame's rows in batches of about 1 MiB.
+
+        Returns their number, whose attribute `position` covers all batches.
+        """
         if isinstance(records, str | bytes | Mapping):
             raise TypeError("expected a sequence of records, such as [record]")
         count = 0
+        ends: dict[int, int] = {}
         for index, batch in enumerate(_batches(frame_rows(records) or records)):
             key = None if idempotency_key is None else f"{idempotency_key}-{index}"
             body = {"records": batch, "base64": True}
-            count += self.request("POST", f"{_stream_path(stream)}/records", body, idempotency_key=key)["records"]
-        return count
+            reply = self.request("POST", f"{_stream_path(stream)}/records", body, idempotency_key=key)
+            count += reply["records"]
+            for block in reply["partitions"]:
+                ends[block["partition"]] = max(ends.get(block["partition"], 0), block["offset"] + block["records"])
+        appended = Appended(count)
+        appended.position = f"{stream}:" + ",".join(f"{partition}={end}" for partition, end in sorted(ends.items()))
+        return appended
+
+    def wait_for_append(self, position: Appended | str) -> None:
+        """Waits for up to a minute until the namespace's materialized tables show the records of an append."""
+        text = position if isinstance(position, str) else position.position
+        self.execute("WAIT FOR '{}'".format(text.replace("'", "''")))
 
     def read(
         self,

@@ -1,8 +1,8 @@
-"""Jobs, snapshots and records."""
+"""Jobs, snapshots, materialized tables and records."""
 
 import base64
 import json
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Self
 
 from ._errors import WeirError
@@ -81,6 +81,81 @@ class Snapshot(_Resource):
     rows: int
     pinned: bool
     labels: dict[str, str]
+
+
+@dataclass(frozen=True)
+class TableCondition(_Resource):
+    """The reason why a table is not current. `kind` is `ERROR`, `STALE` or `BUILDING`."""
+
+    kind: str
+    message: str
+
+
+@dataclass(frozen=True)
+class MaterializedTable(_Resource):
+    """A materialized table, a materialized view or a writable table at the time of a request."""
+
+    name: str
+    namespace: str
+    state: str
+    job: str
+    group: str | None
+    freshness_ms: int | None
+    refreshed_at_ms: int | None
+    may_read: bool
+    condition: TableCondition | None
+    """`None` if the table is current, or if the user may not read it."""
+
+    @classmethod
+    def from_json(cls, raw: JsonObject) -> Self:
+        """Converts an object of the API."""
+        condition = TableCondition.from_json(raw["condition"]) if raw["condition"] else None
+        return replace(super().from_json(raw), condition=condition)
+
+
+@dataclass(frozen=True)
+class LineageObject(_Resource):
+    """An input or a dependant. `kind` is `MATERIALIZED_TABLE`, `TABLE`, `VIEW`, `FUNCTION` or `JOB`."""
+
+    kind: str
+    name: str
+    job: str | None
+    """The id, if the object is a job."""
+
+
+@dataclass(frozen=True)
+class TableDescription(_Resource):
+    """A materialized table with its columns and its lineage."""
+
+    table: MaterializedTable
+    owner: str
+    is_writable: bool
+    columns: dict[str, str]
+    """The SQL type of each column, in the table's order."""
+    key: list[str]
+    indexes: dict[str, list[str]]
+    """The columns of each index. `raw` also has their directions."""
+    inputs: list[LineageObject]
+    dependants: list[LineageObject]
+
+    @classmethod
+    def from_json(cls, raw: JsonObject) -> Self:
+        """Converts an object of the API."""
+        return replace(
+            super().from_json(raw),
+            table=MaterializedTable.from_json(raw["table"]),
+            columns={column["name"]: column["type"] for column in raw["columns"]},
+            indexes={index["name"]: [column["name"] for column in index["columns"]] for index in raw["indexes"]},
+            inputs=[LineageObject.from_json(item) for item in raw["inputs"]],
+            dependants=[LineageObject.from_json(item) for item in raw["dependants"]],
+        )
+
+
+class Appended(int):
+    """The number of records that `Client.append` has appended, with their position."""
+
+    position: str
+    """The position after these records, for `Client.wait_for_append` or the statement `WAIT FOR`."""
 
 
 @dataclass(frozen=True)

@@ -15,6 +15,7 @@ use weir_dataflow::channel::{ChannelReceiver, ChannelSender, DeferredWakes, debl
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::metrics::SubtaskMetrics;
+use weir_dataflow::packs::Packer;
 use weir_dataflow::plan::{Endpoint, Peer, SubtaskPlan, plan_subtasks};
 use weir_dataflow::subtask::{Control, Outcome, Subtask, SubtaskContext, SubtaskEvent};
 use weir_dataflow::write_lease::WriteLease;
@@ -86,6 +87,14 @@ pub(crate) struct Host {
     pub(crate) reports: mpsc::Sender<SubtaskEvent>,
 }
 
+/// The resources that the subtasks of one deployment share.
+#[derive(Clone)]
+struct JobResources {
+    files: tokio::runtime::Handle,
+    packer: Arc<Packer>,
+    functions: Option<Arc<dyn FunctionRuntime>>,
+}
+
 /// A subtask that has been handed to its slot.
 #[derive(Debug)]
 pub(crate) struct Launched {
@@ -133,14 +142,14 @@ impl Host {
             Ok((plan, inputs, outputs, cancelled))
         });
         let wired: Vec<_> = wired.collect::<Result<_>>()?;
-        let files = self.writers.of_job(&deployment.placements, &self.id);
-        let functions = job_runtime(&self.workers, deployment);
+        let job = JobResources {
+            files: self.writers.of_job(&deployment.placements, &self.id).clone(),
+            packer: Arc::default(),
+            functions: job_runtime(&self.workers, deployment),
+        };
         let mut launched = BTreeMap::new();
         for (plan, inputs, outputs, cancelled) in wired {
-            launched.insert(
-                plan.id.clone(),
-                self.start(plan, inputs, outputs, files.clone(), functions.clone(), cancelled)?,
-            );
+            launched.insert(plan.id.clone(), self.start(plan, inputs, outputs, job.clone(), cancelled)?);
         }
         Ok(launched)
     }
@@ -150,10 +159,10 @@ impl Host {
         plan: SubtaskPlan,
         inputs: Vec<(ChannelId, ChannelReceiver)>,
         outputs: Vec<(ChannelId, ChannelSender)>,
-        files: tokio::runtime::Handle,
-        functions: Option<Arc<dyn FunctionRuntime>>,
+        job: JobResources,
         cancelled: CancellationToken,
     ) -> Result<Launched> {
+        let JobResources { files, packer, functions } = job;
         let (control, inbox) = mpsc::channel(CONTROLS_MAX);
         let span = weir_service::job_log::span(&plan.id.job);
         // The metrics hold warnings, which are logged in the span in which they were created.
@@ -177,6 +186,7 @@ impl Host {
             files,
             grants: self.grants.clone(),
             copies: self.copies.clone(),
+            packer,
             metrics: metrics.clone(),
             memory: self.memory.for_job(&id.job),
             debloat: self.debloat,
@@ -241,6 +251,7 @@ struct Parts {
     files: tokio::runtime::Handle,
     grants: Arc<SnapshotGrants>,
     copies: Arc<LocalCopies>,
+    packer: Arc<Packer>,
     metrics: Arc<SubtaskMetrics>,
     memory: Arc<MemoryBudget>,
     debloat: DebloatTarget,
@@ -263,6 +274,7 @@ async fn run(
         files,
         grants,
         copies,
+        packer,
         metrics,
         memory,
         debloat,
@@ -280,6 +292,7 @@ async fn run(
         files,
         grants,
         copies,
+        packer,
         metrics,
         memory: Arc::clone(&memory),
         debloat,

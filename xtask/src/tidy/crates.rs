@@ -15,19 +15,20 @@ use crate::run;
 const FEATURES: &str = "weir-features";
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 45] = [
+const MAY_LINK: [(&str, &[&str]); 47] = [
     (FEATURES, &[]),
     ("weir-time-zones", &[FEATURES]),
+    ("weir-sorted-runs", &[FEATURES]),
     ("weir-types", &["weir-time-zones"]),
     ("weir-durable", &["weir-types"]),
     ("weir-connector-kinds", &["weir-types"]),
     ("weir-coordination", &["weir-types"]),
-    ("weir-replication", &["weir-types", "weir-durable"]),
+    ("weir-raft-log", &["weir-types", "weir-durable"]),
     ("weir-stored", &["weir-types"]),
-    ("weir-pg-types", &["weir-types"]),
+    ("weir-pg-types", &["weir-types", "weir-time-zones"]),
     ("weir-pg-catalog", &["weir-pg-types"]),
     ("weir-pg-sql", &["weir-types", "weir-pg-catalog", "weir-pg-types", "weir-sql-visit"]),
-    ("weir-functions", &["weir-types", "weir-stored", "weir-pg-sql", "weir-pg-types"]),
+    ("weir-functions", &["weir-types", "weir-stored", "weir-pg-sql", "weir-pg-types", "weir-time-zones"]),
     ("weir-net", &["weir-types"]),
     ("weir-tls-client", &["weir-types"]),
     ("weir-storage", &["weir-types", "weir-durable", "weir-net"]),
@@ -44,7 +45,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
         &["weir-types", "weir-connector-kinds", "weir-functions", "weir-pg-sql", "weir-pg-types", "weir-sql-visit"],
     ),
     ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
-    ("weir-migration", &["weir-types", "weir-functions", "weir-sql", "weir-state"]),
+    ("weir-migration", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-sql", "weir-state"]),
     ("weir-inspect", &["weir-types", "weir-formats", "weir-functions", "weir-sql-visit", "weir-state"]),
     (
         "weir-serving",
@@ -52,6 +53,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
             "weir-types",
             "weir-functions",
             "weir-net",
+            "weir-sorted-runs",
             "weir-pg-catalog",
             "weir-pg-sql",
             "weir-pg-types",
@@ -63,12 +65,13 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
             "weir-store-client",
         ],
     ),
-    ("weir-views", &["weir-types", "weir-proto", "weir-state"]),
-    ("weir-dataflow", &["weir-types", "weir-functions", "weir-state"]),
+    ("weir-api-json", &["weir-types", "weir-proto", "weir-state"]),
+    ("weir-operators", &["weir-types", "weir-functions", "weir-state"]),
+    ("weir-dataflow", &["weir-types", "weir-functions", "weir-operators", "weir-state"]),
     ("weir-formats", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-storage"]),
     ("weir-store-client", &["weir-types", "weir-net", "weir-proto"]),
     ("weir-kafka-client", &["weir-types", "weir-net", "weir-tls-client"]),
-    ("weir-database-client", &["weir-types", "weir-net", "weir-connector-kinds", "weir-tls-client"]),
+    ("weir-database-client", &["weir-types", "weir-net", "weir-connector-kinds", "weir-time-zones", "weir-tls-client"]),
     (
         "weir-stream-store",
         &["weir-types", "weir-net", "weir-access", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
@@ -86,6 +89,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
             "weir-durable",
             "weir-store-client",
             "weir-kafka-client",
+            "weir-tls-client",
         ],
     ),
     (
@@ -120,7 +124,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
             "weir-connector-kinds",
             "weir-connector-control",
             "weir-durable",
-            "weir-replication",
+            "weir-raft-log",
             "weir-migration",
             "weir-functions",
             "weir-sql",
@@ -128,7 +132,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
             "weir-store-client",
             "weir-inspect",
             "weir-serving",
-            "weir-views",
+            "weir-api-json",
             "weir-workers",
         ],
     ),
@@ -167,7 +171,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
             "weir-functions",
             "weir-sql",
             "weir-inspect",
-            "weir-views",
+            "weir-api-json",
         ],
     ),
     // The executables of the servers and the CLI.
@@ -207,7 +211,7 @@ const MAY_LINK: [(&str, &[&str]); 45] = [
 ];
 
 /// Third-party crates that only the listed workspace crates may link.
-const RESERVED: [(&str, &[&str]); 2] = [("raft", &["weir-replication"]), ("protobuf", &["weir-replication"])];
+const RESERVED: [(&str, &[&str]); 2] = [("raft", &["weir-raft-log"]), ("protobuf", &["weir-raft-log"])];
 
 /// Third-party crates that pure crates may not link. Pure crates receive time, randomness and I/O as arguments.
 const IMPURE: [&str; 5] = ["tokio", "rand", "object_store", "tonic", "chrono"];
@@ -215,11 +219,11 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 25] = [
+const EDGES: [&str; 26] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
-    "crates/views/src/",
+    "crates/api-json/src/",
     "integration-tests/",
     // The stream store and its client.
     "crates/store-client/src/",
@@ -244,6 +248,7 @@ const EDGES: [&str; 25] = [
     "jobmanager/src/query_server.rs",
     "crates/serving/src/changelog.rs",
     "crates/serving/src/leader.rs",
+    "crates/serving/src/leader/",
     "crates/serving/src/server.rs",
     // The simulated JobManager encodes its messages to measure their cost.
     "crates/simulation/src/cluster/cost.rs",
@@ -381,7 +386,7 @@ mod tests {
         assert!(forbidden("weir-state", &["weir-types"], "weir-dataflow").is_some());
         assert!(forbidden("weir-jobmanager", &[], "raft").is_some());
         assert!(forbidden("weir-coordination", &[], "tokio").is_some());
-        assert_eq!(forbidden("weir-replication", &[], "raft"), None);
+        assert_eq!(forbidden("weir-raft-log", &[], "raft"), None);
     }
 
     fn file(path: &str, text: &str) -> Source {

@@ -30,11 +30,12 @@ const OPENERS: [&str; 20] = [
 const OUTSIDE: [&str; 5] = ["benches/", "crates/testkit/", "integration-tests/", "stream-store/examples/", "xtask/"];
 
 /// The files that may use one of the openers. Connections for tables always involve `weir_net::outbound`.
-const EXCEPTIONS: [(&str, &str); 8] = [
+const EXCEPTIONS: [(&str, &str); 9] = [
     // The MySQL library opens its own socket, to addresses that `weir_net::outbound` has approved.
     ("crates/database-client/src/mysql/mod.rs", "Conn::new"),
     ("crates/database-client/src/mysql/mod.rs", "outbound::resolve"),
-    // This checks a table's hosts when a job is submitted, and connects to none.
+    // These check a table's hosts when a job is submitted, and connect to none.
+    ("crates/connector-control/src/http.rs", "outbound::resolve"),
     ("crates/connector-control/src/search.rs", "outbound::resolve"),
     // This implements the connector trait of object_store with the HTTP client of `weir_net::outbound`.
     ("crates/storage/src/transport.rs", "HttpConnector"),

@@ -13,6 +13,8 @@ use weir_service::units::{ByteSize, TimeSpan};
 use weir_types::quota::{QuotaDimension, QuotaLevel, QuotaLimits};
 use weir_types::{Error, Result};
 
+use super::definitions::Definitions;
+use super::variables::Variables;
 use crate::commands::run::read_script;
 use crate::connect::timeout_ms;
 
@@ -22,8 +24,10 @@ const LIMITS_FILE: &str = "namespace.toml";
 /// The contents of a directory.
 #[derive(Debug, Default)]
 pub(super) struct Directory {
-    /// The scripts, by job name.
+    /// The scripts, by job name. They include the shared definitions that they use, and the values of their variables.
     pub(super) scripts: BTreeMap<String, String>,
+    /// Whether a job should be suspended, for the jobs that declare it.
+    pub(super) suspended: BTreeMap<String, bool>,
     pub(super) quotas: BTreeMap<QuotaLevel, QuotaLimits>,
     /// The policies, of which only the rules are set.
     pub(super) policies: BTreeMap<QuotaLevel, pb::Policy>,
@@ -43,6 +47,7 @@ impl Config for LimitsFile {}
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct JobTables {
+    suspended: Option<bool>,
     quota: Option<QuotaTable>,
     policy: Option<PolicyTable>,
 }
@@ -62,15 +67,25 @@ struct PolicyTable {
 
 impl Directory {
     /// Reads a whole directory. Any unreadable file is an error, because its job would otherwise appear to be removed.
-    pub(super) fn read(path: &Path, namespace: &str) -> Result<Self> {
+    pub(super) fn read(path: &Path, namespace: &str, variables: &Variables) -> Result<Self> {
         let mut directory = Self::default();
+        let mut definitions = Definitions::default();
         for file in visible_entries(path)? {
             if file.ends_with(LIMITS_FILE) {
                 directory.has_limits_file = true;
                 directory.add_limits(config::read(&file)?, namespace)?;
             } else if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
-                directory.add_script(&file)?;
+                let in_file =
+                    |error: Error| Error { message: format!("{}: {}", file.display(), error.message), ..error };
+                let text = variables.expand(read_script(&file)?.trim_start_matches('\u{feff}')).map_err(in_file)?;
+                weir_sql::check_tokens(&text).map_err(in_file)?;
+                if !definitions.add_file(&text).map_err(in_file)? {
+                    directory.add_script(&file, text)?;
+                }
             }
+        }
+        for script in directory.scripts.values_mut() {
+            *script = definitions.included_in(script);
         }
         Ok(directory)
     }
@@ -84,10 +99,7 @@ impl Directory {
         Ok(())
     }
 
-    fn add_script(&mut self, file: &Path) -> Result<()> {
-        let text = read_script(file)?.trim_start_matches('\u{feff}').to_owned();
-        weir_sql::check_tokens(&text)
-            .map_err(|error| Error { message: format!("{}: {}", file.display(), error.message), ..error })?;
+    fn add_script(&mut self, file: &Path, text: String) -> Result<()> {
         let stem = || file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let name = weir_sql::assigned_settings(&text).remove("pipeline.name");
         let name = name.unwrap_or_else(stem).trim().to_owned();
@@ -99,11 +111,13 @@ impl Directory {
     }
 
     fn add_limits(&mut self, LimitsFile { quota, policy, jobs }: LimitsFile, namespace: &str) -> Result<()> {
-        let mut levels = vec![(QuotaLevel::Namespace(namespace.to_owned()), JobTables { quota, policy })];
+        let mut levels =
+            vec![(QuotaLevel::Namespace(namespace.to_owned()), JobTables { suspended: None, quota, policy })];
         for (name, tables) in jobs {
+            self.suspended.extend(tables.suspended.map(|is_suspended| (name.clone(), is_suspended)));
             levels.push((format!("job:{namespace}/{name}").parse()?, tables));
         }
-        for (level, JobTables { quota, policy }) in levels {
+        for (level, JobTables { quota, policy, .. }) in levels {
             if let Some(quota) = quota {
                 self.quotas.insert(level.clone(), limits(&quota)?);
             }
@@ -176,7 +190,7 @@ mod tests {
             std::fs::write(root.path().join("..data").join(name), text).unwrap();
             std::os::unix::fs::symlink(Path::new("..data").join(name), root.path().join(name)).unwrap();
         }
-        Directory::read(root.path(), "shop")
+        Directory::read(root.path(), "shop", &Variables::default())
     }
 
     #[test]

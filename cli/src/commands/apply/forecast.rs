@@ -31,8 +31,18 @@ pub(super) async fn add_with_streams(
     if !run.args.plan {
         return Ok(());
     }
+    extend(run, vec![pb::PlannedChange { change: Some(change), new_streams }]).await
+}
+
+/// Checks changes of which a real run must make either all or none, and adds them to a plan.
+pub(super) async fn check_all(run: &ApplyRun<'_>, changes: Vec<Change>) -> Result<()> {
+    let planned = |change| pb::PlannedChange { change: Some(change), ..pb::PlannedChange::default() };
+    extend(run, changes.into_iter().map(planned).collect()).await
+}
+
+async fn extend(run: &ApplyRun<'_>, changes: Vec<pb::PlannedChange>) -> Result<()> {
     let mut accepted = run.forecast.0.lock().await;
-    let changes = [accepted.as_slice(), &[pb::PlannedChange { change: Some(change), new_streams }]].concat();
+    let changes = [accepted.clone(), changes].concat();
     let request = pb::ForecastQuotasRequest {
         namespace: run.namespace.clone(),
         owner: run.owner.clone(),
@@ -40,7 +50,9 @@ pub(super) async fn add_with_streams(
     };
     let forecast = |mut jobmanager: JobManager, request| async move { jobmanager.forecast_quotas(request).await };
     Box::pin(connect::ask(run.global, request, forecast)).await?;
-    *accepted = changes;
+    if run.args.plan {
+        *accepted = changes;
+    }
     Ok(())
 }
 

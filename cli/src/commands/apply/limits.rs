@@ -25,7 +25,7 @@ async fn set_quota(run: &ApplyRun<'_>, level: &QuotaLevel, wanted: QuotaLimits, 
     let request = pb::ListQuotasRequest { level: Some(level.to_string()), ..pb::ListQuotasRequest::default() };
     let list = |mut jobmanager: JobManager, request| async move { jobmanager.list_quotas(request).await };
     let quotas = connect::ask(run.global, request, list).await?.quotas;
-    let current = weir_views::quotas::limits(quotas.first().and_then(|quota| quota.set));
+    let current = weir_api_json::quotas::limits(quotas.first().and_then(|quota| quota.set));
     let changed: Vec<_> = QuotaDimension::ALL.into_iter().filter(|it| current.get(*it) != wanted.get(*it)).collect();
     if changed.is_empty() {
         outcome.set(Action::Unchanged, "");

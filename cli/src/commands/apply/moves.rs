@@ -1,82 +1,158 @@
-//! Detects statements that move from one job to another, which would write their output again from the start.
+//! Recognises the scripts that continue a job of another name, because a file was renamed or split. This module does no I/O.
 //!
-//! The check precedes all changes, because the cluster no longer shows the move once the old job has been updated.
+//! A statement is known by its sink and its sources. The result depends only on what the jobs write now, so a run that was
+//! interrupted finds the rest of the same move.
+//!
+//! Invariant: a script continues a job only if no other job has written its sinks since, and no other script writes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_proto::pb::client::v1 as pb;
-use weir_types::{Code, Error};
 
-use super::deployment::Deployment;
-use super::plan::{self, ObservedJob};
-use super::{ApplyRun, observe};
+use super::writers::ScriptFacts;
+use crate::commands::show::has_ended;
 
-/// A script that the cluster does not run yet.
-struct ChangedScript<'a> {
-    deployment: Deployment<'a>,
-    job: Option<ObservedJob>,
+/// A job whose statements continue under other names.
+#[derive(Debug, PartialEq)]
+pub(super) struct Move {
+    pub(super) job: pb::JobSummary,
+    /// The scripts that start as new jobs with the state of some of its statements.
+    pub(super) parts: Vec<String>,
+    /// The script with which the job is resumed, after all parts have started.
+    pub(super) successor: String,
 }
 
-/// Returns the jobs that take part in a move, each with the error that blocks it. Other errors are left to the deployment.
-pub(super) async fn blocked_jobs(run: &ApplyRun<'_>, listed: &[pb::JobSummary]) -> BTreeMap<String, Error> {
-    let mut changed = BTreeMap::new();
-    for (name, text) in run.directory.scripts.iter().filter(|_| !listed.is_empty()) {
-        changed.extend(changed_script(run, listed, name, text).await.map(|script| (name.as_str(), script)));
+impl Move {
+    /// Returns the scripts in the order in which their jobs start.
+    pub(super) fn scripts(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().chain([&self.successor]).map(String::as_str)
     }
-    let mut blocked = BTreeMap::new();
-    for (&name, ChangedScript { deployment, job }) in &changed {
-        let has_consent = match job {
-            Some(_) => deployment.is_from_now,
-            None => run.may_start_empty(name) || deployment.script.named_snapshot().is_some(),
-        };
-        // A new job that replaces one without a script is a rename, which has its own remedy.
-        let may_lose_statements = |other: &str| match changed.get(other) {
-            Some(script) => other != name && script.job.is_some(),
-            None => job.is_some() && !run.has_script(other),
-        };
-        if has_consent || !listed.iter().any(|other| may_lose_statements(&other.name)) {
-            continue;
-        }
-        let mut donors = deployment.similar_jobs(&deployment.script.text).await;
-        donors.retain(|other| may_lose_statements(other));
-        if let Some(job) = job.as_ref().filter(|_| !donors.is_empty()) {
-            let known = deployment.similar_jobs(&job.current.sql).await;
-            donors.retain(|other| !known.contains(other));
-        }
-        for donor in donors {
-            let error = moved(&donor, name, job.is_some());
-            blocked.insert(name.to_owned(), error.clone());
-            blocked.insert(donor, error);
+}
+
+/// Returns the moves that a directory implies. Only a run that `prunes` may end a job that has no script.
+pub(super) fn find(
+    scripts: &BTreeMap<String, ScriptFacts>,
+    writers: &[pb::SinkWriter],
+    jobs: &[pb::JobSummary],
+    prunes: bool,
+) -> Vec<Move> {
+    let is_unique = |sink: &pb::WrittenSink| {
+        scripts.values().filter(|script| script.sinks.iter().any(|other| is_same(sink, other))).count() == 1
+    };
+    let mut claims: BTreeMap<&str, (&pb::JobSummary, Vec<String>)> = BTreeMap::new();
+    let mut claimants = BTreeSet::new();
+    for (name, script) in scripts {
+        let is_active = script.has_job && script.ended_at_ms.is_none();
+        let written: Vec<_> =
+            script.sinks.iter().filter_map(|sink| Some((sink, last_writer(sink, writers, jobs)?))).collect();
+        let Some((_, (writer, job))) = written.first() else { continue };
+        if !is_active
+            && !script.has_consent
+            && writer.name != *name
+            && writer.is_applied
+            && (prunes || scripts.contains_key(&writer.name))
+            && written.iter().all(|(sink, (other, _))| other.name == writer.name && is_unique(sink))
+        {
+            claims.entry(&writer.name).or_insert((job, Vec::new())).1.push(name.clone());
+            claimants.insert(name.as_str());
         }
     }
-    blocked
+    claims.retain(|name, _| !claimants.contains(name));
+    let to_move = |(job, mut parts): (&pb::JobSummary, Vec<String>)| {
+        let successor = if scripts.contains_key(&job.name) { job.name.clone() } else { parts.pop()? };
+        Some(Move { job: job.clone(), parts, successor })
+    };
+    claims.into_values().filter_map(to_move).collect()
 }
 
-async fn changed_script<'a>(
-    run: &'a ApplyRun<'a>,
-    listed: &[pb::JobSummary],
-    name: &'a str,
-    text: &str,
-) -> Option<ChangedScript<'a>> {
-    let deployment = Deployment::prepare(run, name, text).await.ok()?;
-    let job = match plan::job_named(listed, name).ok()? {
-        Some(summary) => Some(observe::job(run, &summary.id).await.ok()?),
-        None => None,
-    };
-    let is_changed = job.as_ref().is_none_or(|job| !deployment.script.may_match(&job.current));
-    is_changed.then_some(ChangedScript { deployment, job })
+fn is_same(one: &pb::WrittenSink, other: &pb::WrittenSink) -> bool {
+    one.dataset == other.dataset && one.sources.iter().any(|source| other.sources.contains(source))
 }
 
-fn moved(donor: &str, recipient: &str, has_job: bool) -> Error {
-    let message =
-        format!("job {recipient} would take over a source and a sink of job {donor}, and write its rows again");
-    let hint = match has_job {
-        true => format!("To write only the results of new rows, add --from-now {recipient}."),
-        false => format!(
-            "To continue where job {donor} is, run `weir stop {donor}`. In the new script, SET 'execution.savepoint.path' to \
-             that savepoint and 'execution.savepoint.ignore-unclaimed-state' to 'true'. To write the rows from the \
-             start, add --start-empty {recipient}."
-        ),
-    };
-    Error::new(Code::FailedPrecondition, message).with_hint(hint)
+/// Returns the job whose state accounts for the rows of a sink, if there is exactly one.
+fn last_writer<'a>(
+    sink: &pb::WrittenSink,
+    writers: &'a [pb::SinkWriter],
+    jobs: &'a [pb::JobSummary],
+) -> Option<(&'a pb::SinkWriter, &'a pb::JobSummary)> {
+    let has_sink = |sinks: &[pb::WrittenSink]| sinks.iter().any(|other| is_same(sink, other));
+    let with_job = |writer: &'a pb::SinkWriter| Some((writer, jobs.iter().find(|job| job.id == writer.job_id)?));
+    let current = writers.iter().filter(|writer| has_sink(&writer.current_sinks)).filter_map(with_job);
+    let (ended, active): (Vec<_>, Vec<_>) = current.partition(|(_, job)| has_ended(job.state()));
+    match active.as_slice() {
+        [only] => Some(*only),
+        [] => ended.into_iter().max_by_key(|(_, job)| job.ended_at_ms).filter(|(writer, job)| {
+            let mut others = writers.iter().filter(|other| other.name != writer.name && has_sink(&other.sinks));
+            others.all(|other| other.submitted_at_ms < job.ended_at_ms)
+        }),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::writers::tests::sinks;
+    use super::*;
+
+    /// A job's name, its current sinks, its earlier ones, and the times of its submission and of its end.
+    type Job = (&'static str, &'static str, &'static str, u64, u64);
+
+    const RUNNING: Job = ("old", "i>a i>b", "", 1, 0);
+    const STOPPED: Job = ("old", "i>a i>b", "", 1, 2);
+
+    fn moves(jobs: &[Job], scripts: &[(&str, &str)], prunes: bool) -> String {
+        let writer = |&(name, current, earlier, submitted_at_ms, _): &Job| pb::SinkWriter {
+            name: name.to_owned(),
+            job_id: name.to_owned(),
+            submitted_at_ms,
+            is_applied: name != "manual",
+            current_sinks: sinks(current),
+            sinks: [sinks(current), sinks(earlier)].concat(),
+            ..Default::default()
+        };
+        let summary = |&(name, .., ended_at_ms): &Job| pb::JobSummary {
+            id: name.to_owned(),
+            name: name.to_owned(),
+            state: if ended_at_ms == 0 { pb::JobState::Running } else { pb::JobState::Stopped }.into(),
+            ended_at_ms,
+            ..Default::default()
+        };
+        let facts = |&(name, text): &(&str, &str)| {
+            let job = jobs.iter().find(|job| job.0 == name);
+            let ended_at_ms = job.map(|job| job.4).filter(|at_ms| *at_ms > 0);
+            (
+                name.to_owned(),
+                ScriptFacts { sinks: sinks(text), has_job: job.is_some(), ended_at_ms, ..Default::default() },
+            )
+        };
+        let writers: Vec<_> = jobs.iter().map(writer).collect();
+        let jobs: Vec<_> = jobs.iter().map(summary).collect();
+        let found = find(&scripts.iter().map(facts).collect(), &writers, &jobs, prunes);
+        found.iter().map(|it| format!("{}: {}", it.job.name, Vec::from_iter(it.scripts()).join(" "))).collect()
+    }
+
+    #[test]
+    fn a_script_continues_the_only_job_that_accounts_for_its_sinks() {
+        let check = |case: &str, jobs: &[Job], scripts: &[(&str, &str)], expected: &str| {
+            assert_eq!(moves(jobs, scripts, true), expected, "{case}");
+        };
+        let renamed = [("new", "i>a i>b")];
+        let split = [("old", "i>a"), ("x", "i>b")];
+        check("a rename", &[RUNNING], &renamed, "old: new");
+        check("an interrupted rename", &[STOPPED], &renamed, "old: new");
+        check("a rename with an edit", &[RUNNING], &[("new", "i,j>a i>c")], "old: new");
+        check("a completed rename", &[STOPPED, ("new", "i>a i>b", "", 3, 0)], &renamed, "");
+        check("a reverted rename", &[STOPPED, ("new", "i>a i>b", "", 3, 0)], &[("old", "i>a i>b")], "new: old");
+        check("a split", &[RUNNING], &split, "old: x old");
+        check("a split into new files", &[RUNNING], &[("x", "i>a"), ("y", "i>b")], "old: x y");
+        check("the rest of that split", &[STOPPED, ("x", "i>a", "", 3, 0)], &[("x", "i>a"), ("y", "i>b")], "old: y");
+        check("another source", &[RUNNING], &[("new", "j>a")], "");
+        check("a copy", &[RUNNING], &[("old", "i>a i>b"), ("x", "i>b")], "");
+        check("two copies", &[RUNNING], &[("x", "i>a"), ("y", "i>a")], "");
+        check("a merge", &[RUNNING, ("x", "i>c", "", 1, 0)], &[("new", "i>a i>c")], "");
+        check("a move into a running job", &[RUNNING, ("x", "i>c", "", 1, 0)], &[("x", "i>a i>c")], "");
+        check("a sink that was written since", &[STOPPED, ("x", "i>c", "i>a", 3, 0)], &[("new", "i>a")], "");
+        check("a job that was started by hand", &[("manual", "i>a i>b", "", 1, 0)], &renamed, "");
+        assert_eq!([moves(&[RUNNING], &renamed, false), moves(&[RUNNING], &split, false)], ["", "old: x old"]);
+    }
 }

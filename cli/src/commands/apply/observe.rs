@@ -5,12 +5,10 @@ use weir_types::{Code, Result};
 
 use super::ApplyRun;
 use super::plan::{self, Observed, ObservedJob};
+use super::project::Project;
+use crate::commands::show::has_ended;
 use crate::commands::update;
 use crate::connect::{self, JobManager};
-
-/// The jobs that other clusters have left in the snapshot directories. They are searched for at most once per run.
-#[derive(Default)]
-pub(super) struct LostJobs(Option<Result<Vec<pb::FoundJob>>>);
 
 /// Lists the jobs of the namespace, including those that have ended.
 pub(super) async fn jobs(run: &ApplyRun<'_>) -> Result<Vec<pb::JobSummary>> {
@@ -19,37 +17,38 @@ pub(super) async fn jobs(run: &ApplyRun<'_>) -> Result<Vec<pb::JobSummary>> {
     Ok(connect::ask(run.global, request, list).await?.jobs)
 }
 
+/// Lists the jobs that have written the sinks of the namespace.
+pub(super) async fn writers(run: &ApplyRun<'_>, includes_lost_jobs: bool) -> Result<Vec<pb::SinkWriter>> {
+    let request = pb::ListWritersRequest { namespace: run.namespace.clone(), includes_lost_jobs };
+    let list = |mut jobmanager: JobManager, request| async move { jobmanager.list_writers(request).await };
+    let reply = connect::ask(run.global, request, list).await.map_err(|error| match error.code {
+        Code::Unsupported => error.with_hint("Upgrade the JobManagers first, or use the `weir` of their release."),
+        _ => error,
+    });
+    Ok(reply?.writers)
+}
+
 /// Returns what the cluster knows under a name.
-pub(super) async fn named(
-    run: &ApplyRun<'_>,
-    name: &str,
-    lost_jobs: &mut LostJobs,
-    warnings: &mut Vec<String>,
-) -> Result<Observed> {
-    // A job that another run submits in between has its snapshots later, so the jobs are read last.
+pub(super) async fn named(run: &ApplyRun<'_>, project: &Project<'_>, name: &str) -> Result<Observed> {
+    // A job that another run submits in between has its snapshots later, so the jobs are read after them.
     let snapshot = newest_snapshot(run, name).await?;
-    if let Some(summary) = plan::job_named(&jobs(run).await?, name)? {
-        return Ok(Observed::Job(Box::new(job(run, &summary.id).await?)));
+    let listed = jobs(run).await?;
+    let summary = plan::job_named(&listed, name)?;
+    // Until a renamed job has been resumed, it has its old name.
+    if let Some(moved) = project.move_of(name).filter(|_| summary.is_none_or(|own| project.has_ended_before(own))) {
+        return Ok(Observed::Job(Box::new(job(run, &moved.job.id).await?)));
     }
-    if let Some(pb::Snapshot { id, directory, .. }) = snapshot {
-        return Ok(Observed::Snapshot { id, directory });
+    let mut forgotten = None;
+    if summary.is_none_or(|summary| has_ended(summary.state())) {
+        forgotten = writers(run, false).await?.into_iter().find(|writer| writer.name == name && writer.is_forgotten);
     }
-    if run.may_start_empty(name) {
-        return Ok(Observed::Nothing);
-    }
-    match lost_jobs.search(run).await {
-        Ok(found) => {
-            let named = found.iter().filter(|job| job.name == name && job.namespace == run.namespace);
-            let lost = named.max_by_key(|job| job.taken_at_ms);
-            Ok(lost.map_or(Observed::Nothing, |job| Observed::LostJob(job.directory.clone())))
-        }
-        Err(error) if error.code == Code::PermissionDenied => {
-            warnings.push("only an admin can check whether a lost cluster has left snapshots of this job".to_owned());
-            Ok(Observed::Nothing)
-        }
-        Err(error) => Err(error.clone().with_hint(format!(
-            "The search for snapshots of a lost cluster has failed. To start without it, add --start-empty {name}."
-        ))),
+    match (forgotten, summary, snapshot) {
+        // The jobs and snapshots that remain are older than the forgotten job, so they would repeat its rows.
+        (Some(writer), ..) if writer.is_applied || !writer.sinks.is_empty() => Ok(Observed::Forgotten(writer)),
+        (_, Some(summary), _) => Ok(Observed::Job(Box::new(job(run, &summary.id).await?))),
+        (.., Some(pb::Snapshot { id, directory, .. })) => Ok(Observed::Snapshot { id, directory }),
+        _ if run.may_start_empty(name) => Ok(Observed::Nothing),
+        _ => Ok(project.lost_snapshot(name)?.map_or(Observed::Nothing, Observed::LostJob)),
     }
 }
 
@@ -97,18 +96,4 @@ async fn newest_snapshot(run: &ApplyRun<'_>, name: &str) -> Result<Option<pb::Sn
     };
     let has_state = |snapshot: &pb::Snapshot| !matches!(snapshot.state.as_str(), "FAILED" | "DELETING");
     Ok(snapshots.into_iter().rfind(|snapshot| snapshot.job_name == name && has_state(snapshot)))
-}
-
-impl LostJobs {
-    async fn search(&mut self, run: &ApplyRun<'_>) -> &Result<Vec<pb::FoundJob>> {
-        let found = match self.0.take() {
-            Some(found) => found,
-            None => {
-                let request = pb::ImportJobsRequest { directories: Vec::new(), dry_run: true };
-                let search = |mut jobmanager: JobManager, request| async move { jobmanager.import_jobs(request).await };
-                connect::ask(run.global, request, search).await.map(|reply| reply.jobs)
-            }
-        };
-        self.0.insert(found)
-    }
 }

@@ -20,6 +20,8 @@ pub(super) enum Observed {
     },
     /// No job, but a snapshot that another cluster has left in this directory.
     LostJob(String),
+    /// A job that has ended, and that the cluster no longer lists.
+    Forgotten(pb::SinkWriter),
     Job(Box<ObservedJob>),
 }
 
@@ -48,6 +50,19 @@ pub(super) enum Step {
     Resume,
     /// The job has no slots, so it cannot be updated. It is suspended, and then resumed with the script.
     Suspend,
+    /// The job is suspended, because the directory says so.
+    SuspendAsDeclared,
+    /// The job is neither started nor resumed, for this reason.
+    Keep(&'static str),
+}
+
+/// Whether a job should be suspended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Suspension {
+    Wanted,
+    Unwanted,
+    /// The job stays suspended if it is.
+    Respected,
 }
 
 /// Whether a run stops the jobs that have no script.
@@ -77,6 +92,16 @@ impl Observed {
 }
 
 impl ObservedJob {
+    /// Returns whether the job is known to have a script or its plan.
+    pub(super) fn has_script(&self, script: &Script) -> bool {
+        script.matches(&self.current) || script.has_plan_of(&self.summary.id, &self.current)
+    }
+
+    /// Returns whether no difference between a script and that of the job is known, apart from its inputs.
+    pub(super) fn may_have_script(&self, script: &Script) -> bool {
+        script.may_match(&self.current) || script.has_plan_of(&self.summary.id, &self.current)
+    }
+
     /// Returns whether the job is being updated, or is about to end.
     pub(super) fn is_in_transition(&self) -> bool {
         let state = self.summary.state();
@@ -107,6 +132,22 @@ pub(super) fn undeclared(jobs: &[pb::JobSummary], has_script: impl Fn(&str) -> b
     jobs.iter().filter(|job| !has_ended(job.state()) && !has_script(&job.name)).collect()
 }
 
+/// Returns the next step for a job that should not run, or `None` if it should.
+pub(super) fn suspension_step(observed: &Observed, suspension: Suspension) -> Option<Step> {
+    match (suspension, observed.job()) {
+        (Suspension::Wanted, Some(job)) if job.is_in_transition() => Some(Step::Wait),
+        (Suspension::Wanted, Some(job)) if !has_ended(job.summary.state()) => Some(Step::SuspendAsDeclared),
+        (Suspension::Wanted, _) => Some(Step::Keep("it is declared as suspended")),
+        // A job that has never run was imported, or was suspended in order to be replaced.
+        (Suspension::Respected, Some(job))
+            if job.summary.state() == pb::JobState::Suspended && job.summary.started_at_ms > 0 =>
+        {
+            Some(Step::Keep("it was suspended; --resume continues it with its script"))
+        }
+        _ => None,
+    }
+}
+
 /// Returns the next step towards running `script` as the job `name`.
 ///
 /// # Errors
@@ -133,13 +174,21 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
             let problem = format!("another cluster has left a snapshot of the job {name} in {directory}");
             return needs_consent(problem, "Run `weir job import`, and then this command again. ");
         }
+        Observed::Forgotten(writer) if script.has_finished(writer) => return Ok(Step::Unchanged),
+        Observed::Forgotten(writer) => {
+            let ending = if writer.finished_digest.is_some() { "finished with another script" } else { "ended" };
+            return needs_consent(format!("job {} has {ending}, and has left no state", writer.job_id), "");
+        }
         Observed::Job(job) => job,
     };
     let id = &job.summary.id;
     match job.summary.state() {
         _ if job.is_in_transition() => Ok(Step::Wait),
-        pb::JobState::Finished if script.may_match(&job.current) => Ok(Step::Unchanged),
-        pb::JobState::Finished => needs_consent(format!("job {id} has finished, and its script has changed since"), ""),
+        pb::JobState::Finished if job.may_have_script(script) => Ok(Step::Unchanged),
+        pb::JobState::Finished => needs_consent(
+            format!("job {id} has finished, and its script has changed since"),
+            "If it need not run again, delete its file. ",
+        ),
         state if has_ended(state) && job.resume_snapshot.is_some() => Ok(Step::Resume),
         // The JobManager resumes such a job only if it has never had a snapshot, and otherwise explains the loss.
         pb::JobState::Failed | pb::JobState::Suspended if !may_start_empty => Ok(Step::Resume),
@@ -147,7 +196,7 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
             let problem = format!("job {id} is {} and has no usable snapshot", job_state(&job.summary));
             needs_consent(problem, &format!("`weir resume {id} --plan` shows the reason. "))
         }
-        _ if script.matches(&job.current) => Ok(Step::Unchanged),
+        _ if job.has_script(script) => Ok(Step::Unchanged),
         pb::JobState::Created if !job.summary.waiting_for.is_empty() => Ok(Step::Suspend),
         _ => {
             let edited = script.edited_parallelism(&job.current);
@@ -156,22 +205,15 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
     }
 }
 
+/// Returns whether a script undoes the last change of a job.
+pub(super) fn is_revert(script: &Script, job: &ObservedJob) -> bool {
+    job.past.first().is_some_and(|previous| script.matches(previous) || script.has_plan_of(&job.summary.id, previous))
+}
+
 /// Describes the flag with which a job starts without its state.
 pub(super) fn consent_hint(name: &str, script: &Script) -> String {
     let start = script.named_snapshot().map_or("with empty state".to_owned(), |snapshot| format!("from {snapshot}"));
     format!("To start the job {start}, add --start-empty {name}.")
-}
-
-/// Rejects a new job that seems to be a renamed one, because it would write that job's rows again.
-///
-/// `orphan` is a job without a script that shares a source and a sink with the new job.
-pub(super) fn check_not_renamed(name: &str, script: &Script, orphan: Option<&String>) -> Result<()> {
-    let Some(orphan) = orphan.filter(|_| script.named_snapshot().is_none()) else { return Ok(()) };
-    let problem = format!("the job {orphan} has no script, and has the source and the sink of the new job {name}");
-    Err(Error::new(Code::FailedPrecondition, problem).with_hint(format!(
-        "If the script was renamed, add SET 'pipeline.name' = '{orphan}' to it. {}",
-        consent_hint(name, script)
-    )))
 }
 
 /// Returns the next step for a job whose script is not in the directory.

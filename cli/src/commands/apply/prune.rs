@@ -5,7 +5,7 @@ use weir_types::{Code, Result};
 
 use super::forecast::{self, Change};
 use super::jobs::{request_id, suspend, within_timeout};
-use super::plan::{self, PruneStep, Pruning};
+use super::plan::{self, ObservedJob, PruneStep, Pruning};
 use super::report::{Action, Outcome};
 use super::{ApplyRun, observe};
 use crate::commands::update;
@@ -44,14 +44,7 @@ async fn stop_if_pruned(run: &ApplyRun<'_>, id: &str, pruning: Pruning, outcome:
                 outcome.set(Action::Stop, "with a savepoint");
                 // The job runs on, so its stop did not fail because another run was faster.
                 failure.take().map_or(Ok(()), Err)?;
-                let request = pb::StopJobRequest {
-                    request_id: request_id(&["Stop", id, &job.summary.attempt.to_string()]),
-                    job: id.to_owned(),
-                    owner: run.owner.clone(),
-                    ..pb::StopJobRequest::default()
-                };
-                let stop = |mut jobmanager: JobManager, request| async move { jobmanager.stop_job(request).await };
-                match connect::ask(run.global, request, stop).await {
+                match stop(run, &job).await {
                     Ok(savepoint) => outcome.set(Action::Stop, format!("with savepoint {}", savepoint.id)),
                     Err(error) if error.code == Code::FailedPrecondition => {
                         failure = Some(error);
@@ -63,4 +56,17 @@ async fn stop_if_pruned(run: &ApplyRun<'_>, id: &str, pruning: Pruning, outcome:
         }
         return Ok(());
     }
+}
+
+/// Stops a job, and returns its savepoint.
+pub(super) async fn stop(run: &ApplyRun<'_>, job: &ObservedJob) -> Result<pb::Snapshot> {
+    let pb::JobSummary { id, attempt, .. } = &job.summary;
+    let request = pb::StopJobRequest {
+        request_id: request_id(&["Stop", id, &attempt.to_string()]),
+        job: id.clone(),
+        owner: run.owner.clone(),
+        ..pb::StopJobRequest::default()
+    };
+    let stop = |mut jobmanager: JobManager, request| async move { jobmanager.stop_job(request).await };
+    connect::ask(run.global, request, stop).await
 }

@@ -2,10 +2,10 @@
 
 use serde::{Serialize, Serializer};
 use serde_json::json;
+use weir_api_json::jobs::UpdateStep;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::escape::one_line;
 use weir_types::{Error, Result};
-use weir_views::jobs::UpdateStep;
 
 use super::ApplyRun;
 use crate::output;
@@ -22,7 +22,10 @@ pub(super) enum Action {
     Submit,
     Update,
     Resume,
+    Rename,
+    Split,
     Stop,
+    Suspend,
     Set,
     Remove,
 }
@@ -64,6 +67,26 @@ impl Outcome {
 
     pub(super) fn ended(self, result: Result<()>) -> Self {
         Self { error: result.err(), ..self }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// Returns whether the run has changed something, or would.
+    pub(super) fn is_change(&self) -> bool {
+        self.error.is_none() && !matches!(self.action, Action::Unchanged | Action::Keep)
+    }
+
+    /// Returns the id of the job if it should now be running, or have finished.
+    pub(super) fn deployed_job(&self) -> Option<&str> {
+        use Action::{Rename, Resume, Split, Submit, Unchanged, Update};
+        let is_deployed = matches!(self.action, Unchanged | Submit | Update | Resume | Rename | Split);
+        if is_deployed && self.error.is_none() { self.job_id.as_deref() } else { None }
     }
 
     fn text(&self) -> String {
@@ -114,8 +137,7 @@ impl<'a> Report<'a> {
     pub(super) fn finish(self) -> Result<()> {
         let ApplyRun { global, args, namespace, .. } = self.run;
         let failed: Vec<_> = self.outcomes.iter().filter_map(|it| Some((it, it.error.as_ref()?))).collect();
-        let is_change = |it: &&Outcome| it.error.is_none() && !matches!(it.action, Action::Unchanged | Action::Keep);
-        let changes = self.outcomes.iter().filter(is_change).count();
+        let changes = self.outcomes.iter().filter(|outcome| outcome.is_change()).count();
         if global.json {
             output::print_json(&json!({
                 "namespace": namespace,

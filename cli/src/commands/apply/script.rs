@@ -1,7 +1,7 @@
 //! Compares a script with the version that a job has stored.
 //!
 //! A stored script lacks its secrets, so `weir apply` stores a digest of the whole script among the job's settings. The
-//! digest also marks the job as deployed by this command.
+//! digest also marks the job as deployed by this command. If the script uses the catalogue, the digest of those inputs follows.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -14,6 +14,8 @@ use crate::sql::statements::{split, words};
 
 /// Every viewer can read a digest, so testing a guessed secret against it must be slow.
 const SECRET_ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(99_999);
+/// Separates the digest of a script from that of its inputs.
+const SEPARATOR: char = '.';
 const PARALLELISM: &str = "parallelism.default";
 /// The settings that a job does not store beside its script.
 const OF_THE_JOB: [&str; 3] = ["pipeline.name", PARALLELISM, "parallelism.min"];
@@ -21,10 +23,14 @@ const OF_THE_JOB: [&str; 3] = ["pipeline.name", PARALLELISM, "parallelism.min"];
 const IMPLICIT: [&str; 2] = [weir_sql::WORKING_DIRECTORY, weir_sql::UPSERT_TABLES];
 
 /// A script in which the URIs of artifacts have replaced the paths of files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Script {
     pub(super) text: String,
-    pub(super) digest: String,
+    text_digest: String,
+    /// The digest of the declarations and the materialized tables that the script uses, or empty if there are none.
+    pub(super) inputs_digest: String,
+    /// The versions of jobs whose plan is that of this script, whatever their text.
+    pub(super) same_plans: Vec<pb::JobVersionRef>,
     masked: String,
 }
 
@@ -36,16 +42,47 @@ impl Script {
         let tokens = significant_tokens(&text).join("\0");
         let mut digest = [0; 16];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt.as_bytes(), tokens.as_bytes(), &mut digest);
-        Self { text, digest: format!("{:032x}", u128::from_be_bytes(digest)), masked }
+        Self {
+            text,
+            text_digest: format!("{:032x}", u128::from_be_bytes(digest)),
+            inputs_digest: String::new(),
+            same_plans: Vec::new(),
+            masked,
+        }
     }
 
-    /// Returns whether a version is known to have this script, apart from its layout and comments.
+    /// Returns the digest that a job stores.
+    pub(super) fn digest(&self) -> String {
+        match self.inputs_digest.as_str() {
+            "" => self.text_digest.clone(),
+            inputs => format!("{}{SEPARATOR}{inputs}", self.text_digest),
+        }
+    }
+
+    /// Returns whether a job that the cluster has forgotten has finished with this script.
+    pub(super) fn has_finished(&self, writer: &pb::SinkWriter) -> bool {
+        writer.finished_digest.as_ref().is_some_and(|digest| parts(digest).0 == self.text_digest)
+    }
+
+    /// Returns whether a version was planned with the inputs that the script has now.
+    pub(super) fn has_inputs_of(&self, version: &pb::JobVersion) -> bool {
+        version.options.get(APPLY_DIGEST).map_or("", |digest| parts(digest).1) == self.inputs_digest
+    }
+
+    /// Returns whether `weir apply` has deployed a version of a job with the plan of this script.
+    pub(super) fn has_plan_of(&self, job_id: &str, version: &pb::JobVersion) -> bool {
+        self.same_plans.iter().any(|same| same.job_id == job_id && same.number == version.number)
+            && version.options.contains_key(APPLY_DIGEST)
+            && self.edited_parallelism(version).is_none()
+    }
+
+    /// Returns whether a version is known to have this script and its inputs, apart from its layout and comments.
     pub(super) fn matches(&self, version: &pb::JobVersion) -> bool {
         let are_secrets_comparable = self.masked == self.text || version.options.contains_key(APPLY_DIGEST);
-        are_secrets_comparable && self.may_match(version)
+        are_secrets_comparable && self.has_inputs_of(version) && self.may_match(version)
     }
 
-    /// Returns whether no difference from a version is known. Without a digest, its secrets are unknown.
+    /// Returns whether no difference from the script of a version is known. Without a digest, its secrets are unknown.
     pub(super) fn may_match(&self, version: &pb::JobVersion) -> bool {
         if statements(&self.masked) != statements(&version.sql) {
             return false;
@@ -54,7 +91,7 @@ impl Script {
         let mut stored = assigned_settings(&version.sql);
         // `weir resume` with another script keeps the digest, so the digest alone proves nothing.
         if let Some(digest) = version.options.get(APPLY_DIGEST) {
-            return *digest == self.digest && wanted == stored;
+            return parts(digest).0 == self.text_digest && wanted == stored;
         }
         // The SQL shell stores the settings of its session beside the script.
         stored.extend(version.options.clone());
@@ -92,6 +129,11 @@ impl Script {
         };
         [only_in('-', &version.sql, &self.masked), only_in('+', &self.masked, &version.sql)].concat()
     }
+}
+
+/// Splits a stored digest into that of the script and that of its inputs.
+fn parts(digest: &str) -> (&str, &str) {
+    digest.split_once(SEPARATOR).unwrap_or((digest, ""))
 }
 
 /// Returns the tokens of all statements but `SET`.

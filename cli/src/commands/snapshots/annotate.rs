@@ -1,8 +1,8 @@
 //! `weir snapshots label`, `note`, `rename`, `pin` and `unpin`: edit the annotations of a snapshot.
 
+use weir_api_json::snapshots::Snapshot;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::snapshots::Snapshot;
 
 use super::view;
 use crate::args::Global;

@@ -1,10 +1,10 @@
 //! `weir snapshots delete` and `weir savepoint -d`: deleting snapshots.
 
 use serde_json::json;
+use weir_api_json::snapshots::{Snapshot, SnapshotRemoval};
 use weir_proto::pb::client::v1 as pb;
 use weir_service::report;
 use weir_types::{Code, Error, Result};
-use weir_views::snapshots::{Snapshot, SnapshotRemoval};
 
 use super::{list, local_path, view};
 use crate::args::snapshots::DeleteArgs;

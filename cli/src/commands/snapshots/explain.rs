@@ -1,8 +1,8 @@
 //! `weir snapshots explain`: prints a summary of a snapshot's outcome, followed by its steps and timeline.
 
+use weir_api_json::snapshots::Explanation;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::snapshots::Explanation;
 
 use super::view;
 use crate::args::Global;

@@ -1,10 +1,10 @@
 //! `weir snapshots gc`: removes data that is no longer needed.
 
 use serde_json::json;
+use weir_api_json::snapshots::Garbage;
 use weir_proto::pb::client::v1 as pb;
 use weir_service::units::TimeSpan;
 use weir_types::{Code, Error, Result};
-use weir_views::snapshots::Garbage;
 
 use crate::args::Global;
 use crate::{connect, output};

@@ -1,8 +1,8 @@
 //! `weir snapshots import`: imports a savepoint from another cluster.
 
+use weir_api_json::snapshots::Snapshot;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::Result;
-use weir_views::snapshots::Snapshot;
 
 use super::{absolute, labels, take};
 use crate::args::Global;

@@ -1,8 +1,8 @@
 //! `weir snapshots slots`, and the text that describes the external input of snapshots.
 
+use weir_api_json::inputs::{EXPIRING, LOST, ReplicationSlot, UNKNOWN};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
-use weir_views::inputs::{EXPIRING, LOST, ReplicationSlot, UNKNOWN};
 
 use crate::args::Global;
 use crate::identity::{Identity, ScopeArgs};
@@ -16,7 +16,7 @@ pub(super) async fn slots(global: &Global, scope: &ScopeArgs) -> Result<()> {
     })
     .await?;
     if global.json {
-        return output::print_view(&weir_views::list::<_, ReplicationSlot>(&reply.slots));
+        return output::print_view(&weir_api_json::list::<_, ReplicationSlot>(&reply.slots));
     }
     let rows = reply.slots.iter().map(|slot| {
         vec![

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 use tonic::{Response, Status};
+use weir_api_json::snapshots::{DeletedSnapshot, Snapshot};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::snapshots::{DeletedSnapshot, Snapshot};
 
 use super::{labels, view};
 use crate::args::Global;

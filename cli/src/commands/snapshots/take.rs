@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use weir_api_json::jobs::source_warnings;
+use weir_api_json::snapshots::Snapshot;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
-use weir_views::jobs::source_warnings;
-use weir_views::snapshots::Snapshot;
 
 use super::{absolute, labels, view};
 use crate::args::snapshots::AnnotationArgs;

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::json;
+use weir_api_json::streams::{Stream, StreamEntry, StreamPin};
 use weir_store_client::{Reader, ReaderOptions, StoreClient};
 use weir_types::ids::PartitionId;
 use weir_types::store::{Durability, PartitionInfo, Pin, PinHold, Retention, StreamInfo, StreamOptions};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Error, Result};
-use weir_views::streams::{Stream, StreamEntry, StreamPin};
 
 use crate::args::{Global, StreamCommand};
 use crate::connect;

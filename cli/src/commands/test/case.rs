@@ -13,6 +13,7 @@ const EXPECTED_SUFFIX: &str = ".expected.jsonl";
 
 /// A directory with fixtures and expected rows.
 pub(super) struct Case {
+    pub(super) script: PathBuf,
     pub(super) directory: PathBuf,
     pub(super) fixtures: Fixtures,
 }
@@ -21,15 +22,17 @@ pub(super) struct Case {
 pub(super) struct TableResult {
     pub(super) actual: Rows,
     pub(super) expected: Option<Rows>,
+    /// Whether the expected rows have a column that the sink lacks. `actual` then has all columns.
+    pub(super) is_outdated: bool,
 }
 
-/// Returns the cases in `directories` and their subdirectories.
-pub(super) fn find(directories: &[PathBuf]) -> Result<Vec<Case>> {
+/// Returns the cases of a script in `directories` and their subdirectories.
+pub(super) fn find(script: &Path, directories: &[PathBuf]) -> Result<Vec<Case>> {
     let mut cases = Vec::new();
     for directory in directories {
         let known = cases.len();
         if directory.is_dir() {
-            collect(directory, &mut cases)?;
+            collect(script, directory, &mut cases)?;
         }
         if cases.len() == known {
             return Err(Error::not_found(format!("there are no fixtures in {}", directory.display())).with_hint(
@@ -40,7 +43,7 @@ pub(super) fn find(directories: &[PathBuf]) -> Result<Vec<Case>> {
     Ok(cases)
 }
 
-fn collect(directory: &Path, cases: &mut Vec<Case>) -> Result<()> {
+fn collect(script: &Path, directory: &Path, cases: &mut Vec<Case>) -> Result<()> {
     let mut fixtures = Fixtures::default();
     let (subdirectories, files): (Vec<_>, Vec<_>) =
         entries(directory)?.into_iter().partition(|(_, path)| path.is_dir());
@@ -63,14 +66,15 @@ fn collect(directory: &Path, cases: &mut Vec<Case>) -> Result<()> {
         fixtures.members.insert(table.clone(), rows::input_member_paths(&String::from_utf8_lossy(&bytes), has_changes));
     }
     if !fixtures.inputs.is_empty() || !fixtures.expected.is_empty() {
-        cases.push(Case { directory: directory.to_owned(), fixtures });
+        cases.push(Case { script: script.to_owned(), directory: directory.to_owned(), fixtures });
     }
-    subdirectories.iter().try_for_each(|(_, path)| collect(path, cases))
+    subdirectories.iter().try_for_each(|(_, path)| collect(script, path, cases))
 }
 
 impl Case {
-    /// Returns the result of each table that has rows or expected rows, after the job has finished.
-    pub(super) fn results(&self) -> Result<BTreeMap<String, TableResult>> {
+    /// Returns the result of each table that has rows or expected rows, after the job has finished. Expected rows
+    /// with an unknown column are an error, unless they are about to be `replaced`.
+    pub(super) fn results(&self, replaced: bool) -> Result<BTreeMap<String, TableResult>> {
         let output = Path::new(&self.fixtures.output);
         let directories = entries(output)?;
         let written = directories.keys().filter_map(|name| {
@@ -85,15 +89,16 @@ impl Case {
             let file = self.fixtures.expected.get(table).map(Path::new);
             let given = file.map(read).transpose()?.unwrap_or_default();
             let copy = text(Fixtures::COPIED_ROWS)?;
-            rows::check_nested_members(&given, &copy)?;
-            let columns = rows::member_names(&given)?;
+            let checked = rows::check_members(&given, &copy);
+            let is_outdated = replaced && checked.is_err();
+            let columns = if is_outdated { Vec::new() } else { checked.and_then(|()| rows::member_names(&given))? };
             let mut actual = Rows::new(columns.clone());
             actual.add_rows(&text(Fixtures::WRITTEN_ROWS)?)?;
             actual.add_changes(&text(Fixtures::WRITTEN_CHANGES)?)?;
             let mut expected = Rows::new(columns);
             expected.add_rows(&copy)?;
             if file.is_some() || !actual.lines().is_empty() {
-                results.insert(table.to_owned(), TableResult { actual, expected: file.map(|_| expected) });
+                results.insert(table.to_owned(), TableResult { actual, expected: file.map(|_| expected), is_outdated });
             }
         }
         Ok(results)
@@ -121,7 +126,7 @@ impl Case {
 }
 
 /// Returns the entries of a directory by name, without hidden ones.
-fn entries(directory: &Path) -> Result<BTreeMap<String, PathBuf>> {
+pub(super) fn entries(directory: &Path) -> Result<BTreeMap<String, PathBuf>> {
     let listed = std::fs::read_dir(directory).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let listed = listed.map_err(|error| unreadable(directory, &error))?;
     let named = listed.iter().map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));

@@ -32,6 +32,9 @@ const OPTIONS: [(&str, &str); 4] = [
     ("restart-strategy.type", "none"),
 ];
 
+/// The extension of the directory that has the cases of a script.
+const CASES_EXTENSION: &str = "test";
+
 /// The result of one case.
 #[derive(Default, Serialize)]
 struct Outcome {
@@ -43,7 +46,7 @@ struct Outcome {
     unchecked: Vec<String>,
     /// The files that `--update` has written.
     updated: Vec<PathBuf>,
-    error: Option<weir_views::ErrorInfo>,
+    error: Option<weir_api_json::ErrorInfo>,
 }
 
 /// Runs every case, also after a failure.
@@ -54,10 +57,8 @@ pub(crate) async fn run(global: &Global, args: TestArgs) -> Result<()> {
     if args.script == Path::new("-") {
         return Err(Error::invalid("`weir test` needs the script as a file"));
     }
-    super::run::read_script(&args.script)?;
-    let default = [args.script.with_extension("test")];
-    let directories = if args.cases.is_empty() { &default[..] } else { &args.cases };
-    let cases = case::find(directories)?;
+    let cases =
+        if args.script.is_dir() { cases_of_directory(&args)? } else { cases_of_script(&args.script, &args.cases)? };
     if let Some(case) = cases.iter().find(|case| case.fixtures.expected.is_empty() && !args.update) {
         return Err(Error::invalid(format!("{} has no expected rows", case.directory.display()))
             .with_hint("Add a file TABLE.expected.jsonl for a sink, or let --update write it."));
@@ -65,6 +66,35 @@ pub(crate) async fn run(global: &Global, args: TestArgs) -> Result<()> {
     let cluster = TemporaryCluster::start(1).await?;
     let options = cluster.options(global);
     cluster.serve(run_cases(&options, &args, cases), global.json).await
+}
+
+/// Returns the cases in `directories`, or else those beside the script.
+fn cases_of_script(script: &Path, directories: &[PathBuf]) -> Result<Vec<Case>> {
+    super::run::read_script(script)?;
+    let default = [script.with_extension(CASES_EXTENSION)];
+    case::find(script, if directories.is_empty() { &default } else { directories })
+}
+
+/// Returns the cases of the scripts in a directory, as `weir apply` takes it.
+fn cases_of_directory(args: &TestArgs) -> Result<Vec<Case>> {
+    let directory = args.script.display();
+    if !args.cases.is_empty() {
+        return Err(Error::invalid(format!("{directory} is a directory, so no cases can follow it"))
+            .with_hint("Name one script before its cases."));
+    }
+    let is_tested = |path: &PathBuf| {
+        path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql"))
+            && path.with_extension(CASES_EXTENSION).is_dir()
+    };
+    let mut cases = Vec::new();
+    for script in case::entries(&args.script)?.into_values().filter(is_tested) {
+        cases.extend(cases_of_script(&script, &[])?);
+    }
+    if cases.is_empty() {
+        return Err(Error::not_found(format!("no script in {directory} has cases"))
+            .with_hint("Put the cases of NAME.sql in the directory NAME.test beside it."));
+    }
+    Ok(cases)
 }
 
 async fn run_cases(global: &Global, args: &TestArgs, cases: Vec<Case>) -> Result<()> {
@@ -96,7 +126,7 @@ async fn run_case(global: &Global, args: &TestArgs, mut case: Case) -> Result<Ou
     let written = tempfile::Builder::new().prefix("weir-test-").tempdir();
     let written = written.map_err(|error| Error::io("could not create a temporary directory", &error))?;
     case.fixtures.output = written.path().display().to_string();
-    let mut request = request(global, &args.script, &PlanArgs { set: args.set.clone(), ..PlanArgs::default() }).await?;
+    let mut request = request(global, &case.script, &PlanArgs { set: args.set.clone(), ..PlanArgs::default() }).await?;
     request.options.extend(OPTIONS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     request.options.insert(Fixtures::OPTION.to_owned(), case.fixtures.to_option());
     let jobs = planned_jobs(global, &request).await?;
@@ -110,13 +140,13 @@ async fn run_case(global: &Global, args: &TestArgs, mut case: Case) -> Result<Ou
         case.write_final_rows()?;
     }
     let mut outcome = Outcome { case: case.directory.clone(), ..Outcome::default() };
-    for (name, table) in case.results()? {
+    for (name, table) in case.results(args.update)? {
         if table.expected.is_none() && !args.update {
             outcome.unchecked.push(name);
             continue;
         }
         let difference = table.actual.difference(table.expected.as_ref());
-        if difference.is_empty() {
+        if difference.is_empty() && !table.is_outdated {
             continue;
         }
         if args.update {

@@ -92,15 +92,25 @@ pub(super) fn input_member_paths(text: &str, has_changes: bool) -> Vec<Vec<Strin
     paths.filter_map(in_row).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Rejects a nested member of the `expected` rows that their `copy` lacks, because it is not a field of its ROW.
-pub(super) fn check_nested_members(expected: &str, copy: &str) -> Result<()> {
+/// Rejects a member of the `expected` rows that their `copy` lacks, because it is neither a column nor a field of its ROW.
+pub(super) fn check_members(expected: &str, copy: &str) -> Result<()> {
+    const REMEDY: &str = "Correct the expected rows, or let --update write them again.";
+    let columns = member_names(copy)?;
+    if let Some(unknown) = member_names(expected)?.iter().find(|name| !columns.contains(name)) {
+        return Err(Error::invalid(format!(
+            "an expected row has the member {unknown:?}, which is not a written column"
+        ))
+        .with_detail(format!("the columns are {}", columns.join(", ")))
+        .with_hint(REMEDY));
+    }
     let known = member_paths(copy)?;
     // An object that is read into a STRING column has no members in the copy.
     let objects: BTreeSet<&[String]> = known.iter().map(|path| &path[..path.len() - 1]).collect();
     let given = member_paths(expected)?;
     match given.difference(&known).find(|path| path.len() > 1 && objects.contains(&path[..path.len() - 1])) {
         Some(path) => {
-            Err(Error::invalid(format!("an expected row has the member {:?}, which is not a field", path.join("."))))
+            Err(Error::invalid(format!("an expected row has the member {:?}, which is not a field", path.join(".")))
+                .with_hint(REMEDY))
         }
         None => Ok(()),
     }
@@ -168,13 +178,6 @@ impl Rows {
     }
 
     fn add(&mut self, Members(row): &Members, count: i64) -> Result<()> {
-        if let Some(unknown) = self.columns.iter().find(|column| row.iter().all(|(name, _)| name != *column)) {
-            let names: Vec<&str> = row.iter().map(|(name, _)| name.as_str()).collect();
-            return Err(Error::invalid(format!(
-                "an expected row has the member {unknown:?}, which is not a written column"
-            ))
-            .with_detail(format!("the columns are {}", names.join(", "))));
-        }
         let kept = row.iter().filter(|(name, _)| self.columns.is_empty() || self.columns.contains(name));
         let member =
             |name: &str, value: &RawValue| sorted(value).map(|value| format!("{}: {value}", Value::from(name)));

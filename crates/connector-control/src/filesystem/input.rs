@@ -1,7 +1,7 @@
 //! Opens input files, decompressing them and converting text to UTF-8. Compression and encoding are detected from the
 //! first bytes, because file names are unreliable.
 
-use std::io::{self, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use bzip2::read::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
@@ -14,18 +14,42 @@ use weir_types::{Code, Error, Result};
 const SIGNATURE_BYTES: usize = 10;
 /// The byte order mark of UTF-8.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// The number of zero bytes with which no text in any encoding begins.
+pub const HOLE_BYTES_MIN: usize = 4;
 const READ_BYTES: usize = 64 << 10;
 
 /// The contents of a file.
 pub type Input = Box<dyn Read + Send>;
 
-/// Opens a text file as a decompressed UTF-8 stream.
+/// Opens a text file as a decompressed UTF-8 stream, after its [hole](begins_with_hole) if it has one.
 ///
 /// # Errors
 /// `IO` if it cannot be read; `UNSUPPORTED` for an unsupported compression or encoding.
 pub fn open(file: FileReader) -> Result<Input> {
+    open_skipping(file, u64::MAX)
+}
+
+/// Like [`open`], but skips at most `hole_bytes_max` of a hole.
+///
+/// # Errors
+/// See [`open`].
+pub fn open_skipping(file: FileReader, hole_bytes_max: u64) -> Result<Input> {
     let path = file.location().clone();
-    text(unpacked(file)?, &path)
+    text(unpacked(file)?, &path, hole_bytes_max)
+}
+
+/// Returns whether a text begins with zero bytes. A log does so after a truncation if its writer continues at the old offset.
+pub fn begins_with_hole(head: &[u8]) -> bool {
+    head.starts_with(&[0; HOLE_BYTES_MIN])
+}
+
+/// Discards up to `bytes_max` leading zeros.
+fn after_zeros(input: Input, bytes_max: u64) -> io::Result<Input> {
+    let mut input = BufReader::with_capacity(READ_BYTES, input).take(bytes_max);
+    while let zeros @ 1.. = input.fill_buf()?.iter().take_while(|byte| **byte == 0).count() {
+        input.consume(zeros);
+    }
+    Ok(Box::new(input.into_inner()))
 }
 
 /// Returns the table without `csv.charset` if a byte order mark shows that the file is in Unicode, which [`open`] turns into
@@ -150,7 +174,7 @@ fn begin(mut input: Input) -> io::Result<(Vec<u8>, Input)> {
 }
 
 /// Converts the input to UTF-8 and strips its byte order mark.
-fn text(input: Input, path: &Location) -> Result<Input> {
+fn text(input: Input, path: &Location, hole_bytes_max: u64) -> Result<Input> {
     // Defer a read error, so that it is reported with a line number.
     let mut first = Vec::with_capacity(SIGNATURE_BYTES);
     let mut input = input;
@@ -169,6 +193,7 @@ fn text(input: Input, path: &Location) -> Result<Input> {
         bytes if bytes.starts_with(BYTE_ORDER_MARK) => (BYTE_ORDER_MARK.len(), None),
         _ => (0, None),
     };
+    let has_hole = begins_with_hole(&first);
     let mut first = Cursor::new(first);
     first.set_position(marked as u64);
     let all: Input = match failure {
@@ -176,6 +201,9 @@ fn text(input: Input, path: &Location) -> Result<Input> {
         None => Box::new(first.chain(input)),
     };
     Ok(match encoding {
+        None if has_hole => {
+            after_zeros(all, hole_bytes_max).map_err(|error| io_error(format!("could not read {path}"), &error))?
+        }
         Some(unit) => Box::new(Utf16 { input: all, unit, bytes: Vec::new(), text: Cursor::default() }),
         None => all,
     })

@@ -15,6 +15,7 @@ use weir_types::location::ObjectUrl;
 use weir_types::{Code, Error, Result};
 
 use super::directory::storage_of;
+use super::links::DistinctFiles;
 use super::table_formats::{self, FoundTables};
 use crate::bounds::Bounds;
 
@@ -217,9 +218,11 @@ impl TableFiles {
             }
             _ => reason.to_owned(),
         };
-        Error::not_found(format!("could not read {}", self.path))
-            .with_detail(detail)
-            .with_hint("The option 'path' must name a file or directory that the JobManager can read.")
+        let hint = match self.path.as_local().is_some_and(|path| path.iter().any(|name| name == "~")) {
+            true => "Weir does not expand ~. Write the absolute path of the home directory in its place.",
+            false => "The option 'path' must name a file or directory that the JobManager can read.",
+        };
+        Error::not_found(format!("could not read {}", self.path)).with_detail(detail).with_hint(hint)
     }
 
     /// Lists one level of directories at a time, until `descent` allows a flat listing of all their objects.
@@ -293,8 +296,9 @@ impl TableFiles {
         found: &mut FoundFiles,
     ) -> io::Result<FoundTables> {
         let mut tables = FoundTables::default();
-        let mut directories = vec![root.to_path_buf()];
-        while let Some(directory) = directories.pop() {
+        let mut files = DistinctFiles::default();
+        let mut directories = vec![(root.to_path_buf(), false)];
+        'listing: while let Some((directory, is_below_link)) = directories.pop() {
             let entries = match std::fs::read_dir(&directory) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound && directory != root => continue,
                 entries => entries?,
@@ -310,29 +314,29 @@ impl TableFiles {
                 if !self.glob.may_match_below(&relative) || (!is_visible_file(&relative) && !is_partition()) {
                     continue;
                 }
-                if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
+                let is_link = entry.file_type().is_ok_and(|kind| kind.is_symlink());
+                if is_link {
                     self.bounds.check(&path).map_err(io::Error::other)?;
                 }
                 match std::fs::metadata(&path) {
                     Ok(entry) if entry.is_dir() && descent(&relative) == Descent::None => found.has_skipped = true,
-                    Ok(entry) if entry.is_dir() => directories.push(path),
+                    Ok(entry) if entry.is_dir() => directories.push((path, is_below_link || is_link)),
                     Ok(_) if self.includes(&relative) && path.to_str().is_none() => {
                         let message = format!("the name of {relative} is not valid UTF-8; rename it");
                         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
                     }
-                    Ok(entry) if self.includes(&relative) => {
-                        found.files.push(FileInfo::from_metadata(relative, &entry))
-                    }
+                    Ok(entry) if self.includes(&relative) => files.add(relative, &entry, is_below_link || is_link),
                     Ok(_) => {}
                     // Skip a file that was just deleted, but report a dangling symlink, which was meant to supply data.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {}
                     Err(error) => return Err(error),
                 }
-                if found.files.len() as u64 > max {
-                    return Ok(tables);
+                if files.count_min() > max {
+                    break 'listing;
                 }
             }
         }
+        found.files = files.into_files();
         Ok(tables)
     }
 }
@@ -406,5 +410,24 @@ mod tests {
         for missing in [dir.path(), dir.path().join("c").as_path()] {
             assert_eq!(visible_files(missing).unwrap_err().code, Code::NotFound);
         }
+    }
+
+    #[test]
+    fn a_file_with_links_is_listed_once_in_each_partition() {
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        ["day", "p=1"].iter().for_each(|name| std::fs::create_dir(at(name)).unwrap());
+        ["day/log", "x", "y", ".hidden"].iter().for_each(|name| std::fs::write(at(name), "1").unwrap());
+        for (target, link) in [("day/log", "current"), ("day", "a"), ("y", "b"), (".hidden", "c"), (".hidden", "d")] {
+            std::os::unix::fs::symlink(target, at(link)).unwrap();
+        }
+        ["z", "p=1/x"].iter().for_each(|link| std::fs::hard_link(at("x"), at(link)).unwrap());
+        assert_eq!(visible_files(dir.path()).unwrap(), ["c", "day/log", "p=1/x", "x", "y"]);
+        assert_eq!(visible_files(&at("cur*")).unwrap(), ["current"]);
+    }
+
+    #[test]
+    fn a_tilde_is_explained() {
+        assert!(visible_files(Path::new("/w/~/x.csv")).unwrap_err().hint.unwrap().contains("does not expand ~"));
     }
 }

@@ -10,6 +10,7 @@ pub mod directory;
 mod identity;
 pub mod input;
 mod insert_notice;
+mod links;
 pub mod listing;
 mod looks;
 pub mod marker;

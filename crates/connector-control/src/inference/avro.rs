@@ -1,17 +1,16 @@
-//! Converts the schema in the header of an Avro container file to SQL types.
+//! Converts an Avro schema, from the header of a container file or from a registry, to SQL types.
 
+use weir_formats::SchemaText;
 use weir_formats::avro::container::Blocks;
 use weir_formats::avro::schema::{Id, Kind, Logical, Schema, Type};
 use weir_types::{Code, Error, Result};
 
 use super::column_type::{
-    ColumnType, DEPTH_MAX, FIELDS_MAX, Fields, OnConflict, in_field, too_deep, too_many_fields, unsupported,
+    ColumnType, DEPTH_MAX, Fields, OnConflict, TYPES_MAX, in_field, too_deep, too_many_fields, unsupported,
 };
 use super::sample::SampledFile;
 
 const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// The maximum number of types in a schema after references to named types are expanded.
-const TYPES_MAX: usize = 4 * FIELDS_MAX;
 
 pub(super) fn fields(file: &SampledFile) -> Result<Fields> {
     let blocks = Blocks::open(file.reader.clone()).map_err(|error| match error.code {
@@ -23,7 +22,37 @@ pub(super) fn fields(file: &SampledFile) -> Result<Fields> {
     }
     let schema = Schema::parse(&String::from_utf8_lossy(blocks.schema_json()))
         .map_err(|error| Error::new(Code::MalformedRecord, error.to_string()))?;
-    match (Converter { schema: &schema, enclosing: Vec::new(), types: 0 }).convert(schema.root, 0)? {
+    fields_of(&schema)
+}
+
+/// Returns the columns of a registered schema. Those of change events are the fields of the new row. A schema that is not a record
+/// has the single column `value_name`.
+pub(super) fn registered_fields(texts: &[SchemaText], has_changes: bool, value_name: &str) -> Result<Fields> {
+    if texts.iter().map(|schema| schema.text.len()).sum::<usize>() > SCHEMA_BYTES_MAX {
+        return Err(unsupported("the schema is larger than 1 MiB"));
+    }
+    let texts: Vec<String> = texts.iter().map(|schema| schema.text.clone()).collect();
+    let schema = Schema::parse_last(&texts).map_err(|error| unsupported(error.to_string()))?;
+    let mut fields = Fields::default();
+    match root_type(&schema)? {
+        ColumnType::Row(row) => fields = *row,
+        column => fields.add(value_name, column, OnConflict::Fail)?,
+    }
+    if !has_changes {
+        return Ok(fields);
+    }
+    match fields.iter().find(|(name, _)| name == "after") {
+        Some((_, ColumnType::Row(row))) => Ok(Fields::clone(row)),
+        _ => Err(unsupported("the schema is not a change event with the field 'after'")),
+    }
+}
+
+fn root_type(schema: &Schema) -> Result<ColumnType> {
+    Converter { schema, enclosing: Vec::new(), types: 0 }.convert(schema.root, 0)
+}
+
+fn fields_of(schema: &Schema) -> Result<Fields> {
+    match root_type(schema)? {
         ColumnType::Row(fields) => Ok(*fields),
         _ => Err(unsupported("the schema is not a record")),
     }

@@ -10,6 +10,8 @@ use super::dates::Candidates;
 
 /// The maximum number of columns and nested fields in a schema.
 pub(super) const FIELDS_MAX: usize = 4096;
+/// The maximum number of types in a schema after references to named types are expanded.
+pub(super) const TYPES_MAX: usize = 4 * FIELDS_MAX;
 /// The maximum nesting depth of an inferred type.
 pub(super) const DEPTH_MAX: usize = 16;
 /// The maximum length of a name.
@@ -32,7 +34,7 @@ pub(super) enum ColumnType {
     },
     Float,
     Double,
-    /// Finite numbers in a text format. They are DOUBLE unless that would change one of them.
+    /// Finite numbers in a text format that are not all BIGINTs. They are DOUBLE unless that would change one of them.
     Fraction {
         digits: DecimalDigits,
         needs_decimal: bool,
@@ -73,6 +75,11 @@ impl ColumnType {
         let scale = u8::try_from(scale).ok()?;
         ((1..=DECIMAL_DIGITS_MAX).contains(&precision) && scale <= precision)
             .then_some(Self::Decimal { precision, scale })
+    }
+
+    /// Returns whether the values are numbers that neither a DOUBLE nor a DECIMAL holds exactly.
+    pub(super) fn is_too_long(&self) -> bool {
+        matches!(self, Self::Fraction { digits, needs_decimal: true } if digits.whole.saturating_add(digits.scale) > DECIMAL_DIGITS_MAX)
     }
 
     /// Widens this type so that it also holds the values of `other`.
@@ -194,7 +201,7 @@ impl fmt::Display for ColumnType {
             Self::Integer { .. } => f.write_str("BIGINT"),
             Self::Float => f.write_str("FLOAT"),
             Self::Double | Self::Fraction { needs_decimal: false, .. } => f.write_str("DOUBLE"),
-            Self::Fraction { digits, .. } if digits.whole.saturating_add(digits.scale) <= DECIMAL_DIGITS_MAX => {
+            Self::Fraction { digits, .. } if !self.is_too_long() => {
                 write!(f, "DECIMAL({DECIMAL_DIGITS_MAX}, {})", digits.scale)
             }
             Self::Decimal { precision, scale } => write!(f, "DECIMAL({precision}, {scale})"),

@@ -3,10 +3,11 @@
 
 mod dialect;
 mod notation;
+mod title;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_kinds::file_schema::{FileSchema, csv_column_names, overridden_types};
+use weir_connector_kinds::file_schema::{FileSchema, csv_column_names};
 use weir_connector_kinds::formats::{CSV_CHARSET, CSV_DATE_ORDER, CSV_NULL_MARKERS};
 use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
@@ -14,10 +15,10 @@ use weir_types::{Code, Error, Result};
 
 use self::dialect::{Dialect, Record};
 use self::notation::{Notation, NullMarkers};
-use super::Extent;
 use super::column_type::{ColumnType, FIELDS_MAX, Fields, OnConflict, too_many_fields};
 use super::dates::{self, Candidates};
 use super::sample::{Sample, TextPrefix};
+use super::{Extent, is_overridden};
 
 const HAS_HEADER: &str = "csv.ignore-first-line";
 const IGNORE_ERRORS: &str = "csv.ignore-parse-errors";
@@ -40,20 +41,21 @@ pub(super) fn fields(
             return Ok(());
         }
         let dialect = match dialect {
-            Some(dialect) => dialect,
+            Some(dialect) => title::check_separator_line(&prefix, schema).map(|()| dialect)?,
             None => *dialect.insert(Dialect::detect(&prefix, sample.all_names.len(), table, schema)?),
         };
-        let header = prefix.text.lines().next().unwrap_or_default();
+        let header = dialect.lines(&prefix).next().unwrap_or_default();
         // The job reports an invalid record with its line, but it would accept the garbled name of a column.
         if !prefix.is_valid && header.contains(char::REPLACEMENT_CHARACTER) && !table.boolean(IGNORE_ERRORS, false)? {
             return Err(Error::new(Code::MalformedRecord, "the first line is not valid UTF-8")
                 .with_hint(format!("If the file comes from Windows or Excel, set '{CSV_CHARSET}' = 'windows-1252'.")));
         }
         let location = file.reader.location().to_string();
-        match extent {
+        let added = match extent {
             Extent::Sample => columns.add_file(location, dialect.records(&prefix).take(file.records_max)),
             Extent::AllRecords => columns.add_file(location, dialect.records_of(file.open_text()?, charset, true)),
-        }
+        };
+        added.map_err(|error| dialect.explain(error, &prefix, table))
     })?;
     columns.finish(schema)
 }
@@ -216,7 +218,10 @@ impl<'t> ColumnTypes<'t> {
         notation::choose_types(&self.notations, &names, &mut types, self.table, schema);
         let mut null_markers = BTreeSet::new();
         for ((name, notation), column) in names.iter().zip(&self.notations).zip(&types) {
-            let is_declared = overridden_types(self.table).any(|(declared, _)| declared == name);
+            let is_declared = is_overridden(self.table, name);
+            if !is_declared && matches!(column, ColumnType::Fraction { .. }) && !column.is_too_long() {
+                schema.warnings.extend(notation.code_warning(name, column));
+            }
             if is_declared || !matches!(column, ColumnType::String | ColumnType::Unknown) {
                 null_markers.extend(notation.null_markers.iter().map(String::as_str));
             } else {
@@ -251,11 +256,17 @@ impl<'t> ColumnTypes<'t> {
     }
 }
 
-/// Returns whether all values are years or dates in ascending or descending order, as in the header of a pivot table.
+/// Returns whether all values are years or dates in ascending or descending order, or integers at equal intervals, as in the header of a pivot table.
 fn are_periods<'v>(values: impl Iterator<Item = (&'v String, &'v Candidates)>) -> bool {
     let values: Vec<_> = values.collect();
     // Regional dates do not sort as strings, so several of them suffice.
     if values.len() > 1 && values.iter().all(|(_, column)| *column.standard() == ColumnType::String) {
+        return true;
+    }
+    let integers = values.iter().map(|(value, _)| value.trim().parse::<i32>().ok().map(i64::from));
+    let integers = integers.collect::<Option<Vec<_>>>().unwrap_or_default();
+    let steps = Vec::from_iter(integers.windows(2).map(|pair| pair[1] - pair[0]));
+    if matches!(steps[..], [first, _, ..] if first > 0 && steps.iter().all(|step| *step == first)) {
         return true;
     }
     let periods = values.into_iter().map(|(value, column)| {

@@ -4,12 +4,12 @@
 
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::filesystem::monitor_interval;
-use weir_formats::dates::DateOrder;
+use weir_formats::dates::{DateOrder, short_year_patterns};
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
 use super::column_type::{ColumnType, OnConflict};
-use super::scalars;
+use super::{is_overridden, scalars};
 
 /// The candidates for the type of a column.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,12 +18,14 @@ pub(super) struct Candidates {
     standard: ColumnType,
     /// The type for each of [`DateOrder::ALL`].
     by_order: [ColumnType; 3],
+    /// The patterns with a year of two digits that read all values, or `None` before the first value.
+    short_year_patterns: Option<Vec<String>>,
 }
 
 impl Candidates {
     /// Widens the candidates so that they hold a value.
     pub(super) fn add(&mut self, value: &str) -> Result<()> {
-        if !self.is_typed() && self.standard == ColumnType::String {
+        if !self.is_typed() && self.standard == ColumnType::String && self.short_years().is_empty() {
             return Ok(());
         }
         self.merge(Self::of_value(value, scalars::of_text(value)))
@@ -35,20 +37,29 @@ impl Candidates {
             let iso = if standard == ColumnType::String { order.to_iso(value) } else { None };
             iso.and_then(|iso| scalars::of_time(&iso)).unwrap_or_else(|| standard.clone())
         });
-        Self { standard, by_order }
+        let short_year_patterns = match standard {
+            ColumnType::Unknown => None,
+            ColumnType::String => Some(short_year_patterns(value)),
+            _ => Some(Vec::new()),
+        };
+        Self { standard, by_order, short_year_patterns }
     }
 
     /// Returns the candidates for values whose type is known.
     pub(super) fn of_type(column: ColumnType) -> Self {
         match column {
             ColumnType::RegionalDate(candidates) => *candidates,
-            standard => Self { by_order: DateOrder::ALL.map(|_| standard.clone()), standard },
+            standard => Self {
+                by_order: DateOrder::ALL.map(|_| standard.clone()),
+                short_year_patterns: (standard != ColumnType::Unknown).then(Vec::new),
+                standard,
+            },
         }
     }
 
-    /// Returns [`ColumnType::RegionalDate`] if the type depends on the order, and otherwise the type itself.
+    /// Returns [`ColumnType::RegionalDate`] if the values are regional dates, and otherwise the type itself.
     pub(super) fn into_type(self) -> ColumnType {
-        let is_decided = self.by_order.iter().all(|column| *column == self.standard);
+        let is_decided = self.by_order.iter().all(|column| *column == self.standard) && self.short_years().is_empty();
         if is_decided { self.standard } else { ColumnType::RegionalDate(Box::new(self)) }
     }
 
@@ -56,6 +67,9 @@ impl Candidates {
     pub(super) fn merge(&mut self, other: Self) -> Result<()> {
         for (column, other) in self.by_order.iter_mut().zip(other.by_order) {
             column.merge(other, OnConflict::UseString)?;
+        }
+        if let Some(others) = other.short_year_patterns {
+            self.short_year_patterns.get_or_insert_with(|| others.clone()).retain(|pattern| others.contains(pattern));
         }
         self.standard.merge(other.standard, OnConflict::UseString)
     }
@@ -68,6 +82,20 @@ impl Candidates {
     /// Returns the type if only ISO 8601 is read.
     pub(super) fn standard(&self) -> &ColumnType {
         &self.standard
+    }
+
+    fn short_years(&self) -> &[String] {
+        self.short_year_patterns.as_deref().unwrap_or_default()
+    }
+
+    /// Returns a warning if the values are dates whose century is open.
+    fn short_year_warning(&self, name: &str) -> Option<String> {
+        let function = if self.short_years().first()?.contains(':') { "TO_TIMESTAMP" } else { "TO_DATE" };
+        Some(format!(
+            "column {name} is read as STRING because its years have two digits, so its dates are compared as strings; convert \
+             them with {function} and the pattern '{}'",
+            self.short_years().join("' or '")
+        ))
     }
 
     /// Returns the orders in which all values are dates, if some of them have a regional notation.
@@ -105,6 +133,7 @@ pub(super) fn choose_types(
                  '{option}' to 'DMY' or 'MDY' to decide"
             ));
         }
+        schema.warnings.extend(column.short_year_warning(name).filter(|_| !is_overridden(table, name)));
         types.push(column.standard.clone());
     }
     // A restore or an update infers the schema again, from the files that the directory has by then.

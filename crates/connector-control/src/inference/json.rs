@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_kinds::file_schema::{FileSchema, overridden_types};
+use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::formats::{JSON_DATE_ORDER, JSON_MULTI_LINE};
 use weir_formats::DecodeError;
 use weir_formats::charset::Charset;
@@ -13,7 +13,7 @@ use weir_types::{Code, Error, Result};
 use super::column_type::{ColumnType, DEPTH_MAX, Fields, OnConflict, unsupported};
 use super::dates::{self, Candidates};
 use super::sample::SampledFile;
-use super::scalars;
+use super::{is_overridden, scalars};
 use crate::object_lines::ObjectLines;
 
 /// The maximum number of fields and arrays in one record, which bounds the memory of its type.
@@ -55,7 +55,7 @@ impl RecordTypes {
             *column = chosen;
         }
         for (name, marker) in &self.null_markers {
-            if self.numeric.contains(name) && overridden_types(table).all(|(declared, _)| declared != name) {
+            if self.numeric.contains(name) && !is_overridden(table, name) {
                 schema.warnings.push(format!(
                     "column {name} is read as STRING because of the value '{marker}', so its numbers are compared as strings; \
                      convert them with TRY_CAST"

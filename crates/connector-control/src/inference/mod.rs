@@ -1,4 +1,5 @@
-//! Infers the columns, partitions and format options of a table from a sample of its files or records.
+//! Infers the columns, partitions and format options of a table from a sample of its files or records, or from a
+//! schema registry.
 //!
 //! Invariant: the bytes that are read, the memory and the depth of recursion are bounded for any file, because this
 //! code runs in the JobManager. For that reason, it reads only the schemas of Parquet and Avro files, never their data.
@@ -8,10 +9,13 @@ mod column_type;
 mod csv;
 mod dates;
 mod json;
+mod json_schema;
 mod parquet;
+mod protobuf;
 mod records;
 mod sample;
 mod scalars;
+mod subjects;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +31,7 @@ use weir_types::{Code, Error, Result};
 use self::column_type::{ColumnType, Fields, OnConflict};
 pub use self::records::{RecordSample, infer_from_records};
 use self::sample::{Sample, SampledFile};
+pub use self::subjects::SubjectSchemas;
 use crate::filesystem::partition_names::{DEFAULT_NAME, is_null_partition, unescape};
 
 /// The name of the only column of the format `raw`.
@@ -73,7 +78,11 @@ pub fn infer_from(table: &ConnectorSpec, extent: Extent, deadline: Instant) -> R
         }
         "csv" => {
             schema.options.insert(CSV_STRICT.to_owned(), "true".to_owned());
-            csv::fields(&sample, extent, table, &mut schema)?
+            let is_declared = table.options.keys().any(|key| key == "format" || key.starts_with("csv."));
+            match is_declared || sample.format_of_extension().is_some() {
+                true => csv::fields(&sample, extent, table, &mut schema)?,
+                false => fields_of_unknown_text(&sample, extent, table, &mut schema)?,
+            }
         }
         "json" => {
             schema.options.insert(JSON_STRICT.to_owned(), "true".to_owned());
@@ -99,14 +108,35 @@ pub fn infer_from(table: &ConnectorSpec, extent: Extent, deadline: Instant) -> R
     if fields.is_empty() {
         return Err(sample::no_data(table));
     }
-    fields.check_size()?;
-    schema.columns = fields.iter().map(|(name, column)| (name.clone(), column.to_string())).collect();
+    set_columns(&fields, table, &mut schema)?;
     let above = sample.partitions_above_pattern(table)?;
     let paths: Vec<String> = sample.all_names.iter().map(|name| format!("{above}{name}")).collect();
     schema.partition_columns = partition_columns(&paths, &fields);
     schema.options.retain(|key, _| !table.options.contains_key(key));
     override_types(table, format, &mut schema)?;
     Ok(schema)
+}
+
+/// Infers the columns of files that are read as CSV only because no other format fits, and points to `raw` if CSV is doubtful.
+fn fields_of_unknown_text(
+    sample: &Sample,
+    extent: Extent,
+    table: &ConnectorSpec,
+    schema: &mut FileSchema,
+) -> Result<Fields> {
+    const REMEDY: &str = "set 'format' = 'raw' to read each line as one string";
+    let fields = csv::fields(sample, extent, table, schema).map_err(|error| match &error.hint {
+        Some(hint) if error.code == Code::MalformedRecord => {
+            Error { hint: Some(format!("If the file is not CSV, {REMEDY}. {hint}")), ..error.clone() }
+        }
+        _ => error,
+    })?;
+    if fields.iter().all(|(_, column)| *column == ColumnType::String) {
+        let warning =
+            format!("the file is read as CSV, but may be plain text; {REMEDY}, or 'format' = 'csv' to confirm");
+        schema.warnings.insert(0, warning);
+    }
+    Ok(fields)
 }
 
 /// Returns the table with the options that divide its files into records: the format, and [`JSON_MULTI_LINE`]. Unlike [`infer`],
@@ -131,6 +161,24 @@ pub fn with_layout(table: &ConnectorSpec, deadline: Instant) -> Result<Connector
     }
     table.options.insert("format".to_owned(), format);
     Ok(table)
+}
+
+/// Adds the columns to `schema`, and warns about numbers that no type holds.
+fn set_columns(fields: &Fields, table: &ConnectorSpec, schema: &mut FileSchema) -> Result<()> {
+    fields.check_size()?;
+    schema.columns = fields.iter().map(|(name, column)| (name.clone(), column.to_string())).collect();
+    for (name, _) in fields.iter().filter(|(name, column)| column.is_too_long() && !is_overridden(table, name)) {
+        schema.warnings.push(format!(
+            "column {name} is read as STRING because its numbers need more than 38 digits, so they are compared as strings; \
+             CAST them to DOUBLE to round them"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns whether the table sets the type of a column.
+fn is_overridden(table: &ConnectorSpec, column: &str) -> bool {
+    overridden_types(table).any(|(name, _)| name == column)
 }
 
 /// Applies the types that the table sets. A format that matches columns by name can gain a column in this way.
@@ -170,12 +218,15 @@ pub fn missing_columns(table: &ConnectorSpec, columns: &[String], deadline: Inst
         return Ok(Vec::new());
     }
     let warning = |column: &String| {
-        let unused = fields.iter().map(|(name, _)| name).filter(|name| !columns.contains(name));
+        // Any two short names are close to each other, even if they have no letter in common.
+        let shares_letter =
+            |name: &&String| name.to_lowercase().chars().any(|letter| column.to_lowercase().contains(letter));
+        let unused = fields.iter().map(|(name, _)| name).filter(|name| !columns.contains(name)).filter(shares_letter);
         let similar = nearest(column, unused.map(String::as_str));
         let suggestion = similar.map(|name| format!("; did you mean {name}?")).unwrap_or_default();
         format!("no sampled record has a field for column {column}, which is NULL wherever it is missing{suggestion}")
     };
-    Ok(columns.iter().filter(|column| !fields.contains(column)).map(warning).collect())
+    Ok(columns.iter().filter(|column| !fields.contains(column) && !is_overridden(table, column)).map(warning).collect())
 }
 
 /// Merges the schemas that are stored in the files, matching columns by name.

@@ -6,7 +6,7 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use super::sample::{FILES_MAX, TEXT_BYTES, TEXT_RECORDS};
-use super::{csv, json, override_types};
+use super::{csv, json, override_types, set_columns};
 
 /// The prefix that the format options of a table have if it sets `value.format`.
 const VALUE_PREFIX: &str = "value.";
@@ -68,6 +68,10 @@ pub fn infer_from_records(table: &ConnectorSpec, sample: &RecordSample) -> Resul
     let fields = match format {
         "json" => {
             schema.options.insert(JSON_STRICT.to_owned(), "true".to_owned());
+            if sample.values.iter().any(|value| matches!(value[..], [0, _, _, _, _, b'{', ..])) {
+                return Err(Error::new(Code::MalformedRecord, "the records begin with the schema id of a registry")
+                    .with_hint("Set 'format' = 'json-registry', and 'json-registry.url' to the schema registry."));
+            }
             let texts: Vec<_> = sample.values.iter().map(|value| String::from_utf8_lossy(value)).collect();
             let mut records = json::RecordTypes::new(table)?;
             let numbered = (1..).zip(texts.iter().map(|text| &**text));
@@ -87,8 +91,7 @@ pub fn infer_from_records(table: &ConnectorSpec, sample: &RecordSample) -> Resul
         return Err(Error::not_found("the table has no records from which to infer columns")
             .with_hint("Append some records first, or declare the columns."));
     }
-    fields.check_size()?;
-    schema.columns = fields.iter().map(|(name, column)| (name.clone(), column.to_string())).collect();
+    set_columns(&fields, table, &mut schema)?;
     override_types(table, format, &mut schema)?;
     let added = std::mem::take(&mut schema.options).into_iter().filter(|(key, _)| !table.options.contains_key(key));
     schema.options = added.map(|(key, value)| (format!("{prefix}{key}"), value)).collect();

@@ -21,6 +21,8 @@ pub(super) const TEXT_BYTES: u64 = 4 << 20;
 pub(super) const TEXT_RECORDS: usize = 20_480;
 /// The maximum number of bytes that are read beyond a file's share to complete its last line.
 const LINE_BYTES_MAX: u64 = 16 << 20;
+/// The maximum number of zero bytes that are skipped at the beginning of a file.
+const HOLE_BYTES_MAX: u64 = 64 << 20;
 /// The number of leading bytes from which the format is detected.
 const SIGNATURE_BYTES: u64 = 256;
 
@@ -86,23 +88,36 @@ impl Sample {
         Ok(())
     }
 
+    fn first_name(&self) -> &str {
+        self.all_names.first().map_or("", String::as_str)
+    }
+
+    /// Returns the format that the extension of the first file indicates.
+    pub(super) fn format_of_extension(&self) -> Option<&'static str> {
+        let lower = self.first_name().to_ascii_lowercase();
+        match lower.rsplit('.').find(|extension| !matches!(*extension, "gz" | "bz2" | "zst"))? {
+            "parquet" => Some("parquet"),
+            "avro" => Some("avro"),
+            "csv" | "tsv" => Some("csv"),
+            "json" | "jsonl" | "ndjson" => Some("json"),
+            _ => None,
+        }
+    }
+
     /// Returns the format that the extension of the first file indicates, or else its first bytes.
     pub(super) fn detect_format(&self) -> Result<&'static str> {
-        let name = self.all_names.first().map_or("", String::as_str);
-        let lower = name.to_ascii_lowercase();
-        match lower.rsplit('.').find(|extension| !matches!(*extension, "gz" | "bz2" | "zst")) {
-            Some("parquet") => return Ok("parquet"),
-            Some("avro") => return Ok("avro"),
-            Some("csv" | "tsv") => return Ok("csv"),
-            Some("json" | "jsonl" | "ndjson") => return Ok("json"),
-            _ => {}
+        if let Some(format) = self.format_of_extension() {
+            return Ok(format);
         }
-        let reader = self.files.open(name)?;
+        let reader = self.files.open(self.first_name())?;
         if reader.read_range(0..4)?.starts_with(b"PAR1") {
             return Ok("parquet");
         }
         let mut signature = Vec::new();
-        input::open(reader)?.take(SIGNATURE_BYTES).read_to_end(&mut signature).map_err(unreadable)?;
+        input::open_skipping(reader, HOLE_BYTES_MAX)?
+            .take(SIGNATURE_BYTES)
+            .read_to_end(&mut signature)
+            .map_err(unreadable)?;
         Ok(match signature.trim_ascii_start() {
             [b'O', b'b', b'j', 1, ..] => "avro",
             [b'{' | b'[', ..] => "json",
@@ -114,7 +129,7 @@ impl Sample {
 impl SampledFile {
     /// Opens the file as decompressed UTF-8 text.
     pub(super) fn open_text(&self) -> Result<input::Input> {
-        input::open(self.reader.clone())
+        input::open_skipping(self.reader.clone(), HOLE_BYTES_MAX)
     }
 
     /// Reads the file's share of the sample from `input`, up to the end of a line.

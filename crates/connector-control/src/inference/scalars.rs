@@ -44,7 +44,7 @@ pub(super) fn of_number(text: &str) -> Option<ColumnType> {
     Some(match text.parse::<i64>() {
         Ok(integer) if integer.unsigned_abs() < 1 << (DOUBLE_BITS - 1) => ColumnType::Integer { bits: DOUBLE_BITS },
         Ok(_) => ColumnType::Integer { bits: 64 },
-        Err(_) => ColumnType::String,
+        Err(_) => ColumnType::Fraction { digits: decimal_digits(text), needs_decimal: true },
     })
 }
 

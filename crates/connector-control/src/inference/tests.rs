@@ -57,7 +57,7 @@ fn csv_columns_get_a_type_only_if_it_preserves_all_values() {
         ("1/31/2026 2:05 PM\n2026-01-31", "TIMESTAMP(6)"),
         ("02-Jan-2026", "DATE"),
         ("31/01/2026\n01/31/2026", "STRING"),
-        ("9223372036854775808", "STRING"),
+        ("99\n18446744073709551615", "DECIMAL(38, 0)"),
         ("2026-02-30", "STRING"),
         ("01/02/2026", "STRING"),
         ("2026-01-31 10:00:00Z\n2026-01-31 10:00:00", "STRING"),
@@ -92,7 +92,15 @@ fn null_markers_and_decimal_separators_are_inferred_unless_they_are_ambiguous() 
         (["0,5", "1.234.567"], "DOUBLE", None, Some(","), None),
         (["192.168.100.200", "10.100.200.100"], "STRING", None, None, None),
         (["1,500", "1,234.5"], "DOUBLE", None, Some("."), None),
-        (["1.500", "2.250"], "DOUBLE", None, None, None),
+        (
+            ["1.500", "2.250"],
+            "DOUBLE",
+            None,
+            None,
+            Some("set 'csv.decimal-separator' to '.' for fractions, or to ',' for thousands"),
+        ),
+        (["1.500", "0.250"], "DOUBLE", None, None, None),
+        (["99", "1 200"], "STRING", None, None, Some("convert them with REPLACE and CAST")),
         (
             ["99", "1,500"],
             "STRING",
@@ -166,7 +174,7 @@ fn csv_dialects_and_headers_are_detected() {
         assert_eq!(schema.options[option.0], option.1, "{text}");
         assert!(schema.warnings.is_empty(), "{text}");
     }
-    assert!(schema_of(&[("a", b"x,y\nz,w\n")]).unwrap().warnings[0].contains("may be data"));
+    assert!(schema_of(&[("a.csv", b"x,y\nz,w\n")]).unwrap().warnings[0].contains("may be data"));
     assert!(schema_of(&[("a", b"country,2020,2021\nPeru,3,4\n")]).unwrap().warnings[0].contains("may be a header"));
     assert!(
         schema_of(&[("a", b"Sales\na,b\n1,2\n")])
@@ -354,4 +362,90 @@ fn options_set_the_character_set_and_override_types() {
         table.options.insert("fields.zap.type".to_owned(), "INT".to_owned());
         assert_eq!(infer(&table, deadline).unwrap_err().code, Code::InvalidArgument);
     });
+}
+
+#[test]
+fn each_doubtful_guess_has_a_warning_whose_option_decides_it() {
+    for (name, text, warning, option, columns) in [
+        (
+            "a.csv",
+            "k;v\nA;1.500\nB;980\n",
+            "may separate thousands",
+            ("csv.decimal-separator", ","),
+            "k STRING, v BIGINT",
+        ),
+        (
+            "a.csv",
+            "k,v\nA,1.500\nB,980\n",
+            "may separate thousands",
+            ("csv.decimal-separator", "."),
+            "k STRING, v DOUBLE",
+        ),
+        (
+            "a.csv",
+            "s,1,2,3\nA,9,5,7\n",
+            "may be a header",
+            ("csv.ignore-first-line", "true"),
+            "s STRING, 1 BIGINT, 2 BIGINT, 3 BIGINT",
+        ),
+        ("a.csv", "v\n12E3\n1200\n", "'12E3' may be a code", ("fields.v.type", "STRING"), "v STRING"),
+        ("a.csv", "v\n1.10\n1.2\n1.1\n", "'1.10' and '1.1' may be different", ("fields.v.type", "DOUBLE"), "v DOUBLE"),
+        (
+            "a.csv",
+            "v,n\n1/5/26,1\n,2\n12/31/25,3\n",
+            "TO_DATE and the pattern 'M/d/yy'",
+            ("fields.v.type", "STRING"),
+            "v STRING, n BIGINT",
+        ),
+        (
+            "a.json",
+            "{\"v\": \"31-Jan-26\"}\n{\"v\": null}",
+            "the pattern 'd-MMM-yy'",
+            ("fields.v.type", "STRING"),
+            "v STRING",
+        ),
+        (
+            "a.json",
+            &format!("{{\"v\": {}}}", "9".repeat(39)),
+            "more than 38 digits",
+            ("fields.v.type", "STRING"),
+            "v STRING",
+        ),
+        ("a.csv", "Sales,\n,\nk,v\nA,1\n", "'csv.skip-lines' to '2'", ("csv.skip-lines", "2"), "k STRING, v BIGINT"),
+        ("a.log", "GET /a (X11; Linux)\nGET /b (X11; BSD)\n", "'format' = 'raw'", ("format", "raw"), "line STRING"),
+    ] {
+        with_table(&[(name, text.as_bytes())], |mut table, deadline| {
+            let warnings = infer(&table, deadline).unwrap().warnings;
+            assert!(warnings.first().is_some_and(|first| first.contains(warning)), "{text}: {warnings:?}");
+            table.options.insert(option.0.to_owned(), option.1.to_owned());
+            let schema = infer(&table, deadline).unwrap();
+            assert_eq!((listed(&schema.columns).as_str(), schema.warnings), (columns, Vec::new()), "{text}");
+        });
+    }
+}
+
+#[test]
+fn ordinary_numbers_and_strings_cause_no_warning() {
+    for values in ["1.500\n2.250", "1.50\n2.5\n1.50\n1\n1.0", "1e+20\n1.2E3", "1/5/26\nsoon", "1.2.10\n1.3.11"] {
+        let text = format!("n,v\n1,{}", values.replace('\n', "\n1,"));
+        assert_eq!(schema_of(&[("a.csv", text.as_bytes())]).unwrap().warnings, Vec::<String>::new(), "{values}");
+    }
+}
+
+#[test]
+fn a_separator_line_is_skipped_and_other_obstacles_are_named() {
+    let declared = ("a.csv", &b"sep=;\r\nk;v\r\nA,B;1\r\n"[..]);
+    let schema = schema_of(&[declared]).unwrap();
+    assert_eq!(listed(&schema.columns), "k STRING, v BIGINT");
+    assert_eq!([&schema.options["csv.skip-lines"], &schema.options["csv.field-delimiter"]], ["1", ";"]);
+    let plain = ("b.csv", &b"k;v\nA;1\n"[..]);
+    for (files, hint) in [
+        (&[declared, plain][..], "Select files of one kind"),
+        (&[("a.csv", b"k,v\nA,1\n"), plain], "'csv.field-delimiter' = ';'"),
+        (&[("a.csv", b"Sales\nof today\n\nk,v\nA,1\nB,2\n")], "'csv.skip-lines' = '3'"),
+        (&[("a.log", b"a, b\nc, d\ne\n")], "'format' = 'raw'"),
+    ] {
+        let error = schema_of(files).unwrap_err();
+        assert!(error.hint.as_ref().unwrap().contains(hint), "{error:?}");
+    }
 }

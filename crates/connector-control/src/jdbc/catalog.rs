@@ -11,7 +11,7 @@ use weir_types::graph::ConnectorSpec;
 /// # Errors
 /// `NOT_FOUND` if the table does not exist, or the error of the connection.
 pub async fn read(table: &ConnectorSpec) -> Result<FileSchema> {
-    let Some(listed) = table.text(LISTING) else {
+    let Some(listed) = table.text_setting(&LISTING) else {
         let description = super::describe(table).await?;
         let columns =
             description.columns.iter().map(|column| (column.name.clone(), declared_type(table, column))).collect();

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use arrow_schema::Schema;
 use async_trait::async_trait;
 use weir_connector_kinds::jdbc::{
-    JdbcUrl, PARTITION_COLUMN, URL, WHOLE_TABLE, partitions, unsuitable_partition_column,
+    JdbcUrl, PARTITION_COLUMN, TRIGGERS, URL, WHOLE_TABLE, partitions, unsuitable_partition_column,
 };
 use weir_database_client::{ConnectionSettings, Dialect, RowDecoder, Session, TableDescription, TableName};
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
@@ -58,7 +58,7 @@ pub(crate) async fn connect(table: &ConnectorSpec) -> Result<Session> {
 
 /// Returns a string that is equal for tables that one connection can serve.
 pub fn login(table: &ConnectorSpec) -> String {
-    [URL, "username"].map(|key| table.text(key).unwrap_or_default()).join("\n")
+    [URL, "username", TRIGGERS].map(|key| table.text(key).unwrap_or_default()).join("\n")
 }
 
 async fn describe(table: &ConnectorSpec) -> Result<TableDescription> {
@@ -102,7 +102,7 @@ impl SplitEnumerator for Jdbc {
 
 #[async_trait]
 impl TableChecker for Jdbc {
-    async fn check_read(&self, scan: &SourceSpec) -> Result<()> {
+    async fn check_read(&self, scan: &SourceSpec) -> Result<Option<String>> {
         let table = describe(&scan.connector).await?;
         if let Some(name) = scan.connector.text(PARTITION_COLUMN) {
             let values = &table.column(name)?.value_type;
@@ -110,7 +110,9 @@ impl TableChecker for Jdbc {
                 return Err(unsuitable_partition_column(name));
             }
         }
-        RowDecoder::new(Arc::clone(&scan.scan_schema), &table).map(drop)
+        RowDecoder::new(Arc::clone(&scan.scan_schema), &table)?;
+        let warnings = table.rounding_warnings(scan.scan_schema.fields());
+        Ok((!warnings.is_empty()).then(|| warnings.join("; ")))
     }
 
     async fn related_sinks(&self, sinks: &[&ConnectorSpec]) -> Result<Vec<usize>> {

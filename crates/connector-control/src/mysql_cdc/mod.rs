@@ -10,7 +10,7 @@ pub mod server;
 mod start;
 pub mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -90,6 +90,8 @@ async fn discover(source: &NewSource<'_>) -> Result<DiscoveredSplits> {
         }
         schemas.push(schema);
     }
+    let roundings = schemas.iter().flat_map(|schema| schema.rounding_warnings(source.spec));
+    warnings.extend(BTreeSet::from_iter(roundings));
     let is_in_other_zone = "SELECT NOT CONVERT_TZ(NOW(), '+00:00', @@global.time_zone) <=> NOW()";
     if connector.text(TIME_ZONE).is_none()
         && schemas.iter().any(|schema| schema.depends_on_time_zone(source.spec))

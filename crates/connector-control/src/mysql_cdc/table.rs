@@ -88,6 +88,14 @@ impl TableSchema {
         columns.map(|(field, column)| ColumnDecoder::new(field, &column.description)?.with_time_zone(zone)).collect()
     }
 
+    /// Returns a warning for each column whose declared type rounds its values.
+    pub(super) fn rounding_warnings(&self, spec: &SourceSpec) -> Vec<String> {
+        let columns = physical_columns(spec).zip(&self.columns);
+        let warnings =
+            columns.filter_map(|(index, column)| column.description.rounding_warning(spec.scan_schema.field(index)));
+        warnings.map(|warning| format!("table {}: {warning}", spec.table)).collect()
+    }
+
     /// Returns whether a MySQL `TIMESTAMP` is read as a local time.
     pub(super) fn depends_on_time_zone(&self, spec: &SourceSpec) -> bool {
         physical_columns(spec).zip(&self.columns).any(|(index, column)| {

@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_connector_kinds::postgres_cdc::{publication, skips_truncate};
+use weir_connector_kinds::replication::{ColumnHistory, PlannedTypes};
 use weir_connector_kinds::unlogged::UnloggedChange;
 use weir_database_client::postgres::{self, Connection};
 use weir_types::Result;
@@ -47,7 +48,8 @@ pub async fn compare(
 ) -> Result<(Vec<UnloggedChange>, Vec<u32>)> {
     let highest_partition = previous.first().copied().unwrap_or(u32::MAX);
     let entries = CatalogEntries::read(client, spec, relations, highest_partition).await?;
-    let mut changes = entries.changes_since(previous);
+    let is_continued = PlannedTypes::of(&spec.connector).is_some_and(|it| it.history != ColumnHistory::default());
+    let mut changes = entries.changes_since(previous, is_continued);
     if entries.has("unlogged partition") {
         changes.insert(0, UnloggedChange::PartitionNotLogged);
     }
@@ -107,7 +109,8 @@ impl CatalogEntries {
         self.of("scale").iter().filter_map(|(_, scale)| scale.parse().ok()).fold(0, u32::saturating_add)
     }
 
-    fn changes_since(&self, summary: &[u32]) -> Vec<UnloggedChange> {
+    /// `is_continued` is set if the job may have changed its columns since the summary without a new copy.
+    fn changes_since(&self, summary: &[u32], is_continued: bool) -> Vec<UnloggedChange> {
         let (digests, [scale]) = summary.as_chunks::<3>() else { return Vec::new() };
         let digests: BTreeMap<&str, &Digest> = SUMMARISED.into_iter().zip(digests).collect();
         let difference_of =
@@ -120,11 +123,13 @@ impl CatalogEntries {
             digests.get("publication").is_some_and(|old| old[0] == digest(self.of("publication"))[0]);
         let has_older_partition = matches!(difference_of("partition"), Difference::More | Difference::Replaced);
         let has_new_files = self.has("partition") && has_changed("file");
+        // The labels of other columns cannot be told from renamed ones.
+        let has_other_labels = if has_same_columns { has_lost("label") } else { is_continued && has_changed("label") };
         let findings = [
             (has_lost("partition"), UnloggedChange::PartitionRemoved),
             (has_same_columns && has_changed("column"), UnloggedChange::ColumnReplaced),
             (has_same_columns && self.total_scale() < *scale, UnloggedChange::ColumnRounded),
-            (has_same_columns && has_lost("label"), UnloggedChange::LabelRenamed),
+            (has_other_labels, UnloggedChange::LabelRenamed),
             (has_same_publication && has_lost("membership"), UnloggedChange::Unpublished),
             (has_older_partition || self.has("attached partition"), UnloggedChange::PartitionAttached),
             (has_changed("file") && has_changed("column version"), UnloggedChange::ColumnRewritten),

@@ -87,6 +87,13 @@ async fn needs_upserts(scan: &SourceSpec) -> Result<bool> {
     Ok(lacks_old_rows)
 }
 
+/// Returns a warning for each column whose declared type rounds the values of some captured table.
+fn rounding_warnings(scan: &SourceSpec, relations: &[SourceRelation]) -> Vec<String> {
+    let warnings =
+        relations.iter().flat_map(|relation| relation.description.rounding_warnings(catalog::stored_fields(scan)));
+    BTreeSet::from_iter(warnings).into_iter().map(|warning| format!("table {}: {warning}", scan.table)).collect()
+}
+
 async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout: Duration) -> Result<DiscoveredSplits> {
     let table = &source.spec.connector;
     let mode = StartupMode::of(table);
@@ -103,7 +110,8 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
         if mode != StartupMode::Snapshot && position.copy != CopyProgress::NotStarted {
             check_definition(client, source.spec, &relations, &mut audit).await?;
         }
-        let warnings = audit.warnings(source.spec).into_iter().map(|warning| warning.message).collect();
+        let mut warnings = rounding_warnings(source.spec, &relations);
+        warnings.extend(audit.warnings(source.spec).into_iter().map(|warning| warning.message));
         return Ok(DiscoveredSplits { warnings, ..vec![split.clone()].into() });
     }
     check_server(client, mode).await?;
@@ -124,6 +132,7 @@ async fn prepare(client: &Connection, source: &NewSource<'_>, statement_timeout:
         scope: CopyScope::default(),
     };
     let mut warnings = inheritance_warnings(client, &position.table_ids).await?;
+    warnings.extend(rounding_warnings(source.spec, &relations));
     if mode != StartupMode::Snapshot {
         for relation in &relations {
             check_replica_identity(client, table, relation).await?;

@@ -2,23 +2,39 @@
 //!
 //! A target is altered while the old plan still runs, and the resync reads it back with the old columns. A change that
 //! these could not survive therefore takes two steps: the first plan retires the column or the table, and the second one
-//! adds it again.
+//! adds it again. A rename is such a change, and its second step renames the target.
 //!
 //! Invariant: every column that both plans have fits the target before and after it is altered.
 
+use std::collections::BTreeSet;
+
 use weir_connector_kinds::replication::{
-    BEHAVIOR, ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior, TargetKind,
+    BEHAVIOR, ColumnHistory, ExistingRows, ReplicatedColumn, ReplicatedTable, Replication, RetiredObject,
+    SchemaChangeBehavior, TargetKind,
 };
 use weir_types::{Code, Error, Result};
 
+use super::continuity::{has_replaced_column, without_copy};
+use super::obstacles::Obstacles;
 use super::types::{can_hold, described};
 
-/// Whether a plan takes in the tables that the source has gained.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names are self-explanatory")]
-pub enum NewTables {
-    Added,
-    Postponed,
+/// The limits on the next plan of a replication, by the qualified names of tables.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Constraints {
+    /// The tables that the plan must not have. Those that the job has are parked.
+    pub blocked: Obstacles,
+    /// The tables that are copied again, even if their changes have kept all values.
+    pub copied: BTreeSet<String>,
+    /// The tables that are copied again, unless they have been altered in a way that explains their halt.
+    pub halted: BTreeSet<String>,
+    /// The only tables whose changes the plan follows, if the others are left to a later plan.
+    pub only: Option<BTreeSet<String>>,
+}
+
+impl Constraints {
+    fn postpones(&self, table: &ReplicatedTable) -> bool {
+        self.only.as_ref().is_some_and(|only| !only.contains(&table.qualified_name()))
+    }
 }
 
 /// The next plan of a replication.
@@ -26,10 +42,16 @@ pub enum NewTables {
 pub struct Evolution {
     /// The definition with the new tables.
     pub next: Replication,
-    /// The qualified names of the job's tables that are changed or removed.
+    /// The qualified names of the job's tables that are copied again or removed.
     pub changed: Vec<String>,
-    /// The qualified names of the tables that the job gains.
+    /// The qualified names of the changed tables that continue from their positions in the log.
+    pub continued: Vec<String>,
+    /// The qualified names of the tables that the job gains, or that are no longer parked.
     pub added: Vec<String>,
+    /// The tables of the source that the plan lacks because they are blocked.
+    pub withheld: Obstacles,
+    /// Whether a table is parked, or a parked one is retired.
+    changes_parked: bool,
     /// The first table whose change is not the second step of an earlier one.
     altered: Option<String>,
 }
@@ -37,7 +59,7 @@ pub struct Evolution {
 impl Evolution {
     /// Returns whether the job's plan is current.
     pub fn is_empty(&self) -> bool {
-        self.changed.is_empty() && self.added.is_empty()
+        self.changed.is_empty() && self.continued.is_empty() && self.added.is_empty() && !self.changes_parked
     }
 
     /// Rejects a plan without tables.
@@ -47,6 +69,9 @@ impl Evolution {
     pub fn check_has_tables(&self) -> Result<()> {
         if !self.next.tables.is_empty() {
             return Ok(());
+        }
+        if self.changed.is_empty() {
+            return self.withheld.check();
         }
         let message = format!("the job cannot continue without table {}", self.changed.join(", "));
         Err(Error::new(Code::FailedPrecondition, message)
@@ -73,49 +98,154 @@ impl Evolution {
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` if the name of a target is invalid.
-pub fn evolve(current: &Replication, source: &[ReplicatedTable], new_tables: NewTables) -> Result<Evolution> {
-    let is_same = |one: &ReplicatedTable, other: &ReplicatedTable| one.name == other.name && one.schema == other.schema;
-    let next = Replication { tables: Vec::new(), ..current.clone() };
-    let mut evolution = Evolution { next, changed: Vec::new(), added: Vec::new(), altered: None };
-    for old in &current.tables {
-        let new = source.iter().find(|new| is_same(old, new)).and_then(|new| continued(current, old, new));
-        if new.as_ref().is_none_or(|new| new.columns != old.columns || new.key != old.key) {
-            let target = current.target_of(old)?;
-            let retired = |column: Option<&String>| RetiredObject {
-                target: target.clone(),
-                column: column.cloned(),
-                droppable: None,
-            };
-            let is_returning = |column: &ReplicatedColumn| {
-                old.column(&column.name).is_none()
-                    && current.retired.iter().any(|it| it.is(&target, Some(&column.name)))
-            };
-            let is_second_step = new
-                .as_ref()
-                .is_some_and(|new| new.columns.iter().filter(|column| !is_returning(column)).eq(&old.columns));
-            let lost: Vec<_> = match &new {
-                None => vec![retired(None)],
-                Some(new) => old
-                    .columns
-                    .iter()
-                    .filter(|column| new.column(&column.name).is_none())
-                    .map(|column| retired(Some(&column.name)))
-                    .collect(),
-            };
-            evolution.next.retired.extend(lost);
-            evolution.changed.push(old.qualified_name());
-            evolution.altered = evolution.altered.or((!is_second_step).then(|| old.qualified_name()));
-        }
-        evolution.next.tables.extend(new);
+pub fn evolve(current: &Replication, source: &[ReplicatedTable], constraints: &Constraints) -> Result<Evolution> {
+    let mut evolution = Evolution {
+        next: Replication { tables: Vec::new(), parked: Vec::new(), ..current.clone() },
+        changed: Vec::new(),
+        continued: Vec::new(),
+        added: Vec::new(),
+        withheld: Obstacles::default(),
+        changes_parked: false,
+        altered: None,
+    };
+    for name in source.iter().map(ReplicatedTable::qualified_name) {
+        evolution.withheld.0.extend(constraints.blocked.0.get(&name).map(|cause| (name, cause.clone())));
     }
-    if new_tables == NewTables::Added {
-        for new in source.iter().filter(|new| current.tables.iter().all(|old| !is_same(old, new))) {
-            evolution.added.push(new.qualified_name());
-            evolution.next.tables.push(new.clone());
+    let continuation = |old: &ReplicatedTable| continued(current, old, source.iter().find(|new| is_same(old, new))?);
+    // A job cannot wait for the second step without any table. The rows that are deleted meanwhile must then be pruned.
+    let can_retire_tables = current.existing_rows != ExistingRows::Keep
+        && current.tables.iter().any(|old| !evolution.withheld.has(old) && continuation(old).is_some());
+    let comparison = Comparison { current, source, can_retire_tables };
+    let mut postponed = Vec::new();
+    let running = current.tables.iter().map(|old| (old, true));
+    for (old, is_running) in running.chain(current.parked.iter().map(|old| (old, false))) {
+        let name = old.qualified_name();
+        if evolution.withheld.has(old) {
+            evolution.changes_parked |= is_running;
+            evolution.next.parked.push(old.clone());
+            continue;
         }
+        if constraints.postpones(old) {
+            if is_running { &mut evolution.next.tables } else { &mut evolution.next.parked }.push(old.clone());
+            continue;
+        }
+        let new = continuation(old);
+        if new.as_ref().is_none_or(|new| new.columns != old.columns || new.key != old.key) {
+            postponed.extend(comparison.renamed_table(old));
+            evolution.next.retired.extend(comparison.retired(old, new.as_ref())?);
+            if evolution.altered.is_none() && !comparison.is_second_step(old, new.as_ref())? {
+                evolution.altered = Some(name.clone());
+            }
+        }
+        match new {
+            None if is_running => evolution.changed.push(name),
+            None => evolution.changes_parked = true,
+            Some(new) if !is_running => {
+                evolution.added.push(name);
+                evolution.next.tables.push(new);
+            }
+            Some(new) if !is_changed(old, &new) => {
+                // The log that follows a copy has no earlier columns.
+                let is_copied = constraints.copied.contains(&name) || constraints.halted.contains(&name);
+                if is_copied && old.history != ColumnHistory::default() {
+                    evolution.changed.push(name);
+                    evolution.next.tables.push(new);
+                    continue;
+                }
+                evolution.next.tables.push(ReplicatedTable { history: old.history.clone(), ..new });
+            }
+            Some(new) => {
+                let in_place = match source.iter().find(|found| is_same(old, found)) {
+                    Some(found) if !constraints.copied.contains(&name) => without_copy(current, old, &new, found)?,
+                    _ => None,
+                };
+                if in_place.is_some() { &mut evolution.continued } else { &mut evolution.changed }.push(name);
+                evolution.next.tables.push(in_place.unwrap_or(new));
+            }
+        }
+    }
+    let is_known =
+        |new: &ReplicatedTable| comparison.tables().chain(postponed.iter().copied()).any(|old| is_same(old, new));
+    for new in source.iter().filter(|new| !is_known(new) && !evolution.withheld.has(new) && !constraints.postpones(new))
+    {
+        evolution.added.push(new.qualified_name());
+        evolution.next.tables.push(new.clone());
     }
     evolution.next.tables.sort_by(|one, other| (&one.schema, &one.name).cmp(&(&other.schema, &other.name)));
     Ok(evolution)
+}
+
+fn is_same(one: &ReplicatedTable, other: &ReplicatedTable) -> bool {
+    one.name == other.name && one.schema == other.schema
+}
+
+/// Returns whether a table needs another plan. A plan of release 0.2.0 knows only the columns and the key.
+fn is_changed(old: &ReplicatedTable, new: &ReplicatedTable) -> bool {
+    let has_other_details =
+        old.omitted != new.omitted || old.user_types != new.user_types || has_replaced_column(old, new);
+    old.columns != new.columns || old.key != new.key || (old.omitted.is_some() && has_other_details)
+}
+
+/// The tables of a plan and of its source.
+struct Comparison<'a> {
+    current: &'a Replication,
+    source: &'a [ReplicatedTable],
+    can_retire_tables: bool,
+}
+
+impl<'a> Comparison<'a> {
+    /// Returns the tables whose targets the job has written.
+    fn tables(&self) -> impl Iterator<Item = &'a ReplicatedTable> {
+        self.current.tables.iter().chain(&self.current.parked)
+    }
+
+    /// Returns the table that `old` has become, if its renames are followed.
+    fn later(&self, old: &ReplicatedTable) -> Option<&'a ReplicatedTable> {
+        self.source.iter().find(|later| follows_renames(self.current) && old.has_become(later))
+    }
+
+    /// Returns a table under its new name. The users of a target expect a name to stay if another table has had it or has it
+    /// now.
+    fn renamed_table(&self, old: &ReplicatedTable) -> Option<&'a ReplicatedTable> {
+        self.later(old).filter(|later| {
+            self.can_retire_tables
+                && self.source.iter().all(|other| !is_same(old, other))
+                && self.tables().all(|other| !is_same(later, other))
+        })
+    }
+
+    /// Returns the objects that `old` writes and `new` does not.
+    fn retired(&self, old: &ReplicatedTable, new: Option<&ReplicatedTable>) -> Result<Vec<RetiredObject>> {
+        let target = self.current.target_of(old)?;
+        let renamed_columns = self.later(old).map(|later| old.renamed_columns(later)).unwrap_or_default();
+        let is_renamed = |column: &String| renamed_columns.iter().any(|(name, _)| name == column);
+        let retired = |column: Option<&String>, is_renamed: bool| RetiredObject {
+            target: target.clone(),
+            column: column.cloned(),
+            droppable: None,
+            renamed: is_renamed.then(|| old.clone()),
+        };
+        let Some(new) = new else {
+            let has_renamed_key = self.can_retire_tables && old.key.iter().any(is_renamed);
+            return Ok(vec![retired(None, self.renamed_table(old).is_some() || has_renamed_key)]);
+        };
+        let lost = old.columns.iter().filter(|column| new.column(&column.name).is_none());
+        Ok(lost.map(|column| retired(Some(&column.name), is_renamed(&column.name))).collect())
+    }
+
+    /// Returns whether `new` only regains columns that an earlier plan has retired.
+    fn is_second_step(&self, old: &ReplicatedTable, new: Option<&ReplicatedTable>) -> Result<bool> {
+        let target = self.current.target_of(old)?;
+        let later = self.later(old);
+        let is_returning = |column: &ReplicatedColumn| {
+            let is_retired = |it: &RetiredObject| {
+                let successor = || it.renamed.as_ref()?.successor(it.column.as_ref()?, later?);
+                it.is(&target, Some(&column.name)) || successor().is_some_and(|renamed| renamed.name == column.name)
+            };
+            old.column(&column.name).is_none() && self.current.retired.iter().any(is_retired)
+        };
+        Ok(new.is_some_and(|new| new.columns.iter().filter(|column| !is_returning(column)).eq(&old.columns)))
+    }
 }
 
 /// Returns the tables that a changed script replicates. With `ignore`, those of `current` gain no columns.
@@ -126,6 +256,10 @@ pub fn updated_tables(current: &Replication, source: &[ReplicatedTable]) -> Vec<
         old.and_then(|old| continued(current, old, new)).unwrap_or_else(|| new.clone())
     };
     source.iter().map(updated).collect()
+}
+
+pub(super) fn follows_renames(current: &Replication) -> bool {
+    current.discovery.target != TargetKind::Topics && current.behavior != SchemaChangeBehavior::Ignore
 }
 
 /// Returns a table as the next plan has it, or `None` if its target must be created again.
@@ -147,14 +281,20 @@ fn continued(current: &Replication, old: &ReplicatedTable, new: &ReplicatedTable
     if current.discovery.target != TargetKind::Topics && (old.key != new.key || !old.key.iter().all(keeps_key)) {
         return None;
     }
-    let mut table = new.clone();
+    let renamed = if follows_renames(current) { old.renamed_columns(new) } else { Vec::new() };
+    let mut table = ReplicatedTable { history: ColumnHistory::default(), ..new.clone() };
     table.columns.retain(|after| match old.column(&after.name) {
         Some(before) => fits(before, after),
+        None if renamed.iter().any(|(_, name)| *name == after.name) => false,
         None => current.behavior != SchemaChangeBehavior::Ignore || new.key.contains(&after.name),
     });
     if table.columns.len() < new.columns.len() {
         table.checksum.clear();
     }
+    // A name stays omitted, because the running source would not halt if a column took it before the switch.
+    let names = old.omitted.iter().chain(&new.omitted).flatten().chain(new.columns.iter().map(|column| &column.name));
+    let omitted = names.filter(|name| table.column(name).is_none()).cloned().collect();
+    table.omitted = new.omitted.is_some().then_some(omitted);
     Some(table)
 }
 
@@ -165,7 +305,7 @@ fn is_wider_integer(before: &str, after: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use weir_connector_kinds::replication::Discovery;
+    use weir_connector_kinds::replication::{CatalogIds, Discovery, TableStorage};
     use weir_database_client::{ColumnDescription, Dialect};
 
     use super::super::types::replicated_column;
@@ -182,24 +322,53 @@ mod tests {
         };
         let columns: Vec<_> = columns.split(", ").map(column).collect();
         let key = vec![columns[0].name.clone()];
-        ReplicatedTable { schema: "s".to_owned(), name: name.to_owned(), key, columns, checksum: String::new() }
+        ReplicatedTable { schema: "s".to_owned(), name: name.to_owned(), key, columns, ..ReplicatedTable::default() }
+    }
+
+    /// Gives a table an id, and numbers its columns.
+    fn identified(id: u32, definition: &str) -> ReplicatedTable {
+        let table = table(definition);
+        let columns = table.columns.iter().map(|column| column.name.clone()).zip(1..).collect();
+        ReplicatedTable { ids: Some(CatalogIds { table: id, columns }), ..table }
     }
 
     /// Returns the tables of each plan until the job follows `source`, and whether `exception` would allow the plan.
     fn plans(behavior: SchemaChangeBehavior, source: &[&str]) -> Vec<(Vec<ReplicatedTable>, bool)> {
-        let mut current = Replication {
+        let source: Vec<_> = source.iter().copied().map(table).collect();
+        plans_from(behavior, vec![table("t: id integer, v text")], &source)
+    }
+
+    fn replication(behavior: SchemaChangeBehavior, tables: Vec<ReplicatedTable>) -> Replication {
+        Replication {
             database: String::new(),
-            discovery: Discovery { schemas: String::new(), tables: String::new(), excluded: None, target: TARGET },
+            discovery: Discovery {
+                schemas: String::new(),
+                tables: String::new(),
+                excluded: None,
+                excluded_columns: None,
+                included_columns: None,
+                target: TARGET,
+            },
             behavior,
             target_pattern: "{table}".to_owned(),
             source_keys: Vec::new(),
             target_keys: Vec::new(),
-            tables: vec![table("t: id integer, v text")],
+            tables,
             retired: Vec::new(),
-        };
-        let source: Vec<_> = source.iter().copied().map(table).collect();
+            existing_rows: ExistingRows::default(),
+            prefilled: Vec::new(),
+            parked: Vec::new(),
+        }
+    }
+
+    fn plans_from(
+        behavior: SchemaChangeBehavior,
+        tables: Vec<ReplicatedTable>,
+        source: &[ReplicatedTable],
+    ) -> Vec<(Vec<ReplicatedTable>, bool)> {
+        let mut current = replication(behavior, tables);
         let step = || {
-            let evolution = evolve(&current, &source, NewTables::Added).unwrap();
+            let evolution = evolve(&current, source, &Constraints::default()).unwrap();
             current = evolution.next.clone();
             (!evolution.is_empty()).then(|| (evolution.next.tables, evolution.altered.is_none()))
         };
@@ -216,6 +385,31 @@ mod tests {
     }
 
     #[test]
+    fn a_renamed_object_returns_in_the_second_plan_unless_a_name_is_reused() {
+        let steps = |old: &[&str], new: &[&str]| {
+            let tables =
+                |definitions: &[&str]| (1..).zip(definitions).map(|(id, it)| identified(id, it)).collect::<Vec<_>>();
+            let names = |table: &ReplicatedTable| {
+                table.columns.iter().fold(table.name.clone(), |names, it| names + " " + &it.name)
+            };
+            let shown = |(tables, is_allowed): (Vec<_>, bool)| {
+                (tables.iter().map(names).collect::<Vec<_>>().join(", "), is_allowed)
+            };
+            plans_from(SchemaChangeBehavior::Lenient, tables(old), &tables(new))
+                .into_iter()
+                .map(shown)
+                .collect::<Vec<_>>()
+        };
+        let both = ["a: id integer", "t: id integer, v text"];
+        let two = |first: &str, second: &str| [(first.to_owned(), false), (second.to_owned(), true)];
+        assert_eq!(steps(&both, &[both[0], "t: id integer, w text"]), two("a id, t id", "a id, t id w"));
+        assert_eq!(steps(&both, &[both[0], "t: k integer, v text"]), two("a id", "a id, t k v"));
+        assert_eq!(steps(&both, &[both[0], "u: id integer, v text"]), two("a id", "a id, u id v"));
+        assert_eq!(steps(&both, &[both[0], "t: id integer, w text, v text"]), [("a id, t id w v".to_owned(), false)]);
+        assert_eq!(steps(&both[..1], &["b: id integer"]), [("b id".to_owned(), false)]);
+    }
+
+    #[test]
     fn a_column_or_a_key_of_another_type_is_retired_and_added_again() {
         let retyped = "t: id integer, v integer";
         let expected = [(vec![table("t: id integer")], false), (vec![table(retyped)], true)];
@@ -225,5 +419,70 @@ mod tests {
             plans(SchemaChangeBehavior::Evolve, &[rekeyed]),
             [(Vec::new(), false), (vec![table(rekeyed)], true)]
         );
+    }
+
+    /// Like [`identified`], with the facts that a PostgreSQL source gives. A column named `_` has been dropped.
+    fn stored(id: u32, definition: &str) -> ReplicatedTable {
+        let mut table = identified(id, definition);
+        table.columns.retain(|column| column.name != "_");
+        table.ids.iter_mut().for_each(|ids| ids.columns.retain(|name, _| name != "_"));
+        ReplicatedTable { omitted: Some(BTreeSet::new()), storage: Some(TableStorage::default()), ..table }
+    }
+
+    /// Follows one table through its `versions`, and returns for each plan whether it copies the table.
+    fn copies(versions: &[ReplicatedTable]) -> Vec<bool> {
+        let mut current = replication(SchemaChangeBehavior::Lenient, versions[..1].to_vec());
+        let mut copies = Vec::new();
+        for version in versions.iter().flat_map(|version| [version; 3]) {
+            let evolution = evolve(&current, std::slice::from_ref(version), &Constraints::default()).unwrap();
+            copies.extend((!evolution.is_empty()).then_some(evolution.continued.is_empty()));
+            current = evolution.next;
+        }
+        copies
+    }
+
+    #[test]
+    fn a_table_is_copied_unless_its_values_are_known_to_be_unchanged() {
+        let version = |columns: &str| stored(1, &format!("t: id integer, {columns}"));
+        let first = version("v character varying(3)");
+        let grown = version("v character varying(3), w text");
+        let with_storage = |files: &str, filled: &str| ReplicatedTable {
+            storage: Some(TableStorage { files: files.to_owned(), filled_columns: [filled.to_owned()].into() }),
+            ..grown.clone()
+        };
+        let omitting = |omitted| ReplicatedTable { omitted, ..first.clone() };
+        for (index, (versions, expected)) in [
+            (vec![first.clone(), grown.clone(), version("v text, w text"), version("_ text, w text")], vec![false; 3]),
+            (vec![first.clone(), with_storage("rewritten", "")], vec![true]),
+            (vec![first.clone(), with_storage("", "w")], vec![true]),
+            (vec![omitting(None), grown.clone()], vec![true]),
+            (vec![omitting(Some(["w".to_owned()].into())), grown.clone()], vec![true]),
+            (vec![version("v text"), first], vec![true]),
+            (vec![version("v text"), version("_ text, v text")], vec![true]),
+            (vec![version("v text"), version("w text"), version("w text, v text")], vec![false, false, true]),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            assert_eq!(copies(&versions), expected, "case {index}");
+        }
+    }
+
+    #[test]
+    fn a_parked_table_returns_with_the_changes_that_it_has_missed() {
+        let tables = vec![stored(1, "a: id integer"), stored(2, "t: id integer, v text")];
+        let source = [tables[0].clone(), stored(2, "t: id integer, _ text")];
+        let blocked = Obstacles([("s.t".to_owned(), Error::invalid("rejected"))].into());
+        let constraints = Constraints { blocked, ..Constraints::default() };
+        let parked =
+            evolve(&replication(SchemaChangeBehavior::Lenient, tables.clone()), &source, &constraints).unwrap();
+        assert_eq!(
+            (parked.is_empty(), &parked.next.tables[..], &parked.next.parked[..]),
+            (false, &tables[..1], &tables[1..])
+        );
+        assert!(evolve(&parked.next, &source, &constraints).unwrap().is_empty());
+        let returned = evolve(&parked.next, &source, &Constraints::default()).unwrap();
+        assert_eq!(returned.added, ["s.t"]);
+        assert!(returned.next.parked.is_empty() && returned.next.retired[0].is(r#""t""#, Some("v")));
     }
 }

@@ -8,7 +8,9 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::ids::truncated;
 use weir_types::{Code, Error, Result};
 
-use super::types::{can_hold, definition, described};
+use super::ownership::OwnerMarks;
+use super::types::{can_hold, definition, described, is_user_type, postgres_type};
+use super::user_types;
 
 /// A long query in the target must not make all others queue behind an ALTER TABLE.
 const LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -26,20 +28,39 @@ pub(super) struct TargetDatabase {
     behavior: SchemaChangeBehavior,
     /// The collation of new text columns in MySQL.
     collation: String,
+    marks: OwnerMarks,
+    /// Whether the source is in the same database. A column of one of its types would then block its `DROP TYPE`.
+    shares_types: bool,
+    warnings: Vec<String>,
 }
 
 impl TargetDatabase {
-    pub(super) async fn connect(target: &ConnectorSpec, behavior: SchemaChangeBehavior) -> Result<Self> {
+    pub(super) async fn connect(
+        (source, target): (&ConnectorSpec, &ConnectorSpec),
+        behavior: SchemaChangeBehavior,
+    ) -> Result<Self> {
         let mut session = crate::jdbc::connect(target).await?;
         session.limit_lock_waits(LOCK_TIMEOUT).await?;
         let dialect = session.dialect();
         let exact = if dialect == Dialect::MySql { session.strings(EXACT_COLLATIONS).await? } else { Vec::new() };
         let collation = exact.into_iter().next().unwrap_or_else(|| "utf8mb4_bin".to_owned());
-        Ok(Self { session, dialect, behavior, collation })
+        Ok(Self {
+            session,
+            dialect,
+            behavior,
+            collation,
+            marks: OwnerMarks::of(source),
+            shares_types: false,
+            warnings: Vec::new(),
+        })
     }
 
     pub(super) fn close(self) {
         self.session.close();
+    }
+
+    pub(super) fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
     }
 
     /// Rejects targets that the source's patterns select, whose copies would be copied without end.
@@ -58,6 +79,7 @@ impl TargetDatabase {
         };
         let is_same =
             other.dialect() == self.dialect && other.strings(server).await? == self.session.strings(server).await?;
+        self.shares_types = is_same;
         let default_schema = self.session.strings(schema).await?.concat();
         let is_selected = plan.discovery.filter()?;
         for name in names.iter().filter(|_| is_same) {
@@ -104,7 +126,7 @@ impl TargetDatabase {
 
     /// Drops a retired object if it is the one that the job has written, and may be dropped. Returns whether it did.
     pub(super) async fn drop_retired(&mut self, retired: &RetiredObject) -> Result<bool> {
-        let RetiredObject { target, column, droppable } = retired;
+        let RetiredObject { target, column, droppable, .. } = retired;
         if !self.behavior.drops()
             || droppable.is_none()
             || self.identity(target, column.as_deref()).await? != *droppable
@@ -139,10 +161,167 @@ impl TargetDatabase {
         let fits = |column: &ReplicatedColumn| {
             existing.column(&column.name).is_ok_and(|found| can_hold(found, &described(self.dialect, column)))
         };
+        Ok(existing.primary_key == table.key && table.columns.iter().all(fits) && !self.has_rows(existing).await?)
+    }
+
+    async fn has_rows(&mut self, existing: &TableDescription) -> Result<bool> {
         let any_row = format!("SELECT '' FROM {} LIMIT 1", self.dialect.quote_table(&existing.name));
-        Ok(existing.primary_key == table.key
-            && table.columns.iter().all(fits)
-            && self.session.strings(&any_row).await?.is_empty())
+        Ok(!self.session.strings(&any_row).await?.is_empty())
+    }
+
+    /// Returns whether the target `name` exists and has a row.
+    pub(super) async fn has_any_row(&mut self, name: &str) -> Result<bool> {
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        self.has_rows(&existing).await
+    }
+
+    /// Returns whether the target `name`, which has the rows of `old`, has those of `new` once it is prepared.
+    pub(super) async fn can_continue(
+        &mut self,
+        name: &str,
+        old: &ReplicatedTable,
+        new: &ReplicatedTable,
+    ) -> Result<bool> {
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        for column in &new.columns {
+            let found = existing.column(&column.name).ok();
+            let former_name = new.history.former_names.get(&column.name).and_then(|names| names.first());
+            let is_fit = match (found, former_name) {
+                _ if old.column(&column.name).is_some() => found.is_some(),
+                // An earlier attempt may have renamed it.
+                (_, Some(former_name)) => found.is_some() != existing.column(former_name).is_ok(),
+                (Some(found), None) => {
+                    let quoted = self.dialect.quote(&found.name);
+                    let any_value = format!("SELECT '' FROM {name} WHERE NOT ({quoted} IS NULL) LIMIT 1");
+                    self.session.strings(&any_value).await?.is_empty()
+                }
+                (None, None) => true,
+            };
+            if !is_fit {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the definition of a new column of the target `name`. It has the source's type if the target has that.
+    async fn new_column(&mut self, table: &ReplicatedTable, column: &ReplicatedColumn, name: &str) -> Result<String> {
+        let mut column = column.clone();
+        if !self.shares_types
+            && let Some(user_type) = table.user_types.get(&column.name)
+        {
+            if user_types::exists(&mut self.session, user_type).await? {
+                column.target_type.clone_from(&user_type.name);
+            } else {
+                self.warnings.push(format!(
+                    "column {} of the target {name} is created as {}, because its database has no type {}",
+                    column.name, column.target_type, user_type.name
+                ));
+            }
+        }
+        Ok(definition(self.dialect, &column, table.key.contains(&column.name), &self.collation))
+    }
+
+    /// Gives a built-in type to each column of the target `name` that has lost its user-defined type in the source.
+    pub(super) async fn release_user_types(
+        &mut self,
+        name: &str,
+        old: &ReplicatedTable,
+        new: &ReplicatedTable,
+    ) -> Result<()> {
+        for (column, user_type) in &old.user_types {
+            let is_kept = new.user_types.get(column).is_some_and(|later| later.name == user_type.name);
+            if is_kept || new.column(column).is_none() || self.behavior == SchemaChangeBehavior::Ignore {
+                continue;
+            }
+            let Some(existing) = self.describe(name).await? else { continue };
+            let Some(found) = existing.column(column).ok().filter(|found| is_user_type(found)) else { continue };
+            let quoted = self.dialect.quote(&found.name);
+            let change = format!("ALTER COLUMN {quoted} TYPE {}", postgres_type(found));
+            self.try_execute(&format!("ALTER TABLE {name} {change}")).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the enums of the target `name` the labels that they have in the source.
+    pub(super) async fn add_labels(&mut self, name: &str, table: &ReplicatedTable) -> Result<()> {
+        for (column, user_type) in table.user_types.iter().filter(|(_, user_type)| !user_type.labels.is_empty()) {
+            user_types::add_labels(&mut self.session, (name, column), user_type).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether Weir has created the target `name` for this table, and has not given it to another one since.
+    pub(super) async fn owns(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
+        self.marks.is_marked(&mut self.session, table, &self.dialect.parse_table(name)?).await
+    }
+
+    /// Prepares the target `name` for the first copy of a table, and returns whether it has rows already.
+    pub(super) async fn adopt(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        self.marks.remove_foreign(&mut self.session, table, &existing.name).await?;
+        match self.has_rows(&existing).await {
+            // A login that may only write cannot prune the target either.
+            Err(error) if error.code == Code::PermissionDenied => Ok(false),
+            has_rows => has_rows,
+        }
+    }
+
+    /// Gives a retired object the names that it has in `table`, whose target is `name`. Returns whether it has them now.
+    pub(super) async fn follow_rename(
+        &mut self,
+        retired: &RetiredObject,
+        table: &ReplicatedTable,
+        name: &str,
+    ) -> Result<bool> {
+        let Some(old) = &retired.renamed else { return Ok(false) };
+        if retired.column.is_none() && retired.target != name && self.describe(&retired.target).await?.is_some() {
+            if self.describe(name).await?.is_some() {
+                return Ok(false);
+            }
+            self.rename_table(&retired.target, name).await?;
+        }
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        if old.qualified_name() != table.qualified_name() && self.owns(old, name).await? {
+            self.session.execute(&self.marks.statement(self.dialect, table, name)).await?;
+        }
+        let mut renames = old.renamed_columns(table);
+        renames.retain(|(from, _)| retired.column.as_ref().is_none_or(|column| column == from));
+        for (from, to) in renames {
+            match (existing.column(from), existing.column(to)) {
+                (Ok(found), Err(_)) => {
+                    let [from, to] = [&*found.name, to].map(|column| self.dialect.quote(column));
+                    self.session.execute(&format!("ALTER TABLE {name} RENAME COLUMN {from} TO {to}")).await?;
+                }
+                (Ok(_), Ok(_)) => return Ok(false),
+                (Err(_), _) => {}
+            }
+        }
+        let key_types = |table: &ReplicatedTable| {
+            table.key.iter().map(|part| Some(table.column(part)?.target_type.clone())).collect::<Vec<_>>()
+        };
+        let has_key = self.describe(name).await?.is_some_and(|renamed| renamed.primary_key == table.key);
+        Ok(retired.column.is_some() || (has_key && key_types(old) == key_types(table)))
+    }
+
+    async fn rename_table(&mut self, from: &str, to: &str) -> Result<()> {
+        let dialect = self.dialect;
+        self.create_schema_of(to).await?;
+        let old = dialect.parse_table(from)?;
+        let new = dialect.parse_table(to)?;
+        let mut statements = Vec::new();
+        if dialect == Dialect::MySql {
+            statements.push(format!("RENAME TABLE {from} TO {to}"));
+        } else {
+            let moved = dialect.quote_table(&TableName { name: old.name.clone(), ..new.clone() });
+            if let Some(schema) = new.schema.as_ref().filter(|_| old.schema != new.schema) {
+                statements.push(format!("ALTER TABLE {from} SET SCHEMA {}", dialect.quote(schema)));
+            }
+            if old.name != new.name {
+                statements.push(format!("ALTER TABLE {moved} RENAME TO {}", dialect.quote(&new.name)));
+            }
+        }
+        self.session.execute(&statements.join("; ")).await
     }
 
     /// Gives the target `name` the columns of a table. The `returning` objects have outdated rows.
@@ -153,6 +332,11 @@ impl TargetDatabase {
         returning: &[RetiredObject],
     ) -> Result<()> {
         let Some(existing) = self.describe(name).await? else { return self.create(table, name).await };
+        // An earlier attempt has created the target, and the source has changed the key since.
+        if existing.primary_key != table.key && self.owns(table, name).await? && !self.has_rows(&existing).await? {
+            self.session.execute(&format!("DROP TABLE {name}")).await?;
+            return self.create(table, name).await;
+        }
         let retired = |column: Option<&str>| returning.iter().find(|retired| retired.is(name, column));
         if let Some(retired) = retired(None)
             && !self.is_unused(&existing, table).await?
@@ -182,13 +366,14 @@ impl TargetDatabase {
                 },
                 None => {}
             }
-            let added = definition(self.dialect, column, false, &self.collation);
+            let optional = ReplicatedTable { key: Vec::new(), ..table.clone() };
+            let added = self.new_column(&optional, column, name).await?;
             self.session.execute(&format!("ALTER TABLE {name} ADD COLUMN {added}")).await?;
         }
         Ok(())
     }
 
-    async fn create(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
+    async fn create_schema_of(&mut self, name: &str) -> Result<()> {
         let dialect = self.dialect;
         if let Some(schema) = dialect.parse_table(name)?.schema {
             // Even with IF NOT EXISTS, CREATE SCHEMA needs a privilege.
@@ -200,13 +385,20 @@ impl TargetDatabase {
                 self.session.execute(&format!("CREATE SCHEMA IF NOT EXISTS {}", dialect.quote(&schema))).await?;
             }
         }
-        let columns = table
-            .columns
-            .iter()
-            .map(|column| definition(dialect, column, table.key.contains(&column.name), &self.collation));
-        let columns = columns.collect::<Vec<_>>().join(", ");
+        Ok(())
+    }
+
+    async fn create(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
+        let dialect = self.dialect;
+        self.create_schema_of(name).await?;
+        let mut columns = Vec::new();
+        for column in &table.columns {
+            columns.push(self.new_column(table, column, name).await?);
+        }
+        let columns = columns.join(", ");
         let key = dialect.quote_list(&table.key);
-        self.session.execute(&format!("CREATE TABLE IF NOT EXISTS {name} ({columns}, PRIMARY KEY ({key}))")).await
+        let create = format!("CREATE TABLE IF NOT EXISTS {name} ({columns}, PRIMARY KEY ({key}))");
+        self.session.execute(&self.marks.marked_creation(dialect, table, name, &create)).await
     }
 
     async fn widen(&mut self, table: &str, column: &ReplicatedColumn, is_key: bool) -> Result<()> {

@@ -35,12 +35,18 @@ pub(super) fn replicated_column(column: &ColumnDescription, is_key: bool, target
     ReplicatedColumn { name: column.name.clone(), source_type: column.type_name.clone(), sql_type, target_type }
 }
 
-fn postgres_type(column: &ColumnDescription) -> String {
+/// Returns whether a column has a type that another PostgreSQL database may lack.
+pub(super) fn is_user_type(column: &ColumnDescription) -> bool {
+    column.type_oid >= FIRST_USER_OID
+}
+
+/// Returns a built-in type of PostgreSQL that holds the values of a column.
+pub(super) fn postgres_type(column: &ColumnDescription) -> String {
     if column.dialect == Dialect::Postgres {
         // The type of a domain is already its base type.
         let is_known =
             !matches!(&column.value_type, ValueType::Other | ValueType::Array(_)) && column.type_name != "citext";
-        return if is_known || column.type_oid < FIRST_USER_OID { column.type_name.clone() } else { "text".to_owned() };
+        return if is_known || !is_user_type(column) { column.type_name.clone() } else { "text".to_owned() };
     }
     match &column.value_type {
         ValueType::Boolean | ValueType::Bit(1) => "boolean".to_owned(),

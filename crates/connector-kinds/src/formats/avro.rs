@@ -4,6 +4,7 @@ use weir_types::connector::{Format, OptionKind, OptionSpec};
 
 use super::ON_ERROR;
 use super::changes::{ASSUME_COMPLETE_ROWS, DEBEZIUM_METADATA, IGNORE_TRUNCATE, PLACEHOLDER};
+use super::registry::registry_options;
 
 const LEGACY_TIMES: OptionSpec = OptionSpec::optional(
     "avro.timestamp_mapping.legacy",
@@ -54,74 +55,26 @@ pub static AVRO_FILES: Format = Format::new(
     ],
 );
 
-/// Expands to the options of a format that uses a schema registry.
-macro_rules! registry_options {
+/// Expands to the options of an Avro format that uses a schema registry.
+macro_rules! avro_registry_options {
     ($format:literal $(, $own:expr)* $(,)?) => {
-        &[
-            OptionSpec::optional(
-                concat!($format, ".url"),
-                OptionKind::Text,
-                "the schema registry, http://… or https://…; separate several URLs with commas",
-            ),
-            OptionSpec::optional(
-                concat!($format, ".subject"),
-                OptionKind::Text,
-                "sink: the name under which the table's schema is registered",
-            ),
-            OptionSpec::optional(
-                concat!($format, ".schema"),
-                OptionKind::Text,
-                "the writer schema, or the reader schema for older records, with defaults and aliases for \
-                 renamed fields; default derived from the table",
-            ),
-            OptionSpec::optional(
-                concat!($format, ".auto.register.schemas"),
-                OptionKind::Boolean,
-                "sink: `false`: the schema must be registered already; default true",
-            ),
-            OptionSpec::optional(concat!($format, ".basic-auth.credentials-source"), OptionKind::Text, "accepted for Flink compatibility: USER_INFO"),
-            OptionSpec::secret(concat!($format, ".basic-auth.user-info"), "`name:password` for the registry"),
-            OptionSpec::optional(concat!($format, ".bearer-auth.credentials-source"), OptionKind::Text, "accepted for Flink compatibility: STATIC_TOKEN"),
-            OptionSpec::secret(concat!($format, ".bearer-auth.token"), "a token for the registry"),
-            OptionSpec::optional(
-                concat!($format, ".ssl.truststore.location"),
-                OptionKind::Text,
-                "a PEM file, or PEM text, with the certificates to trust; default those of the system",
-            ),
-            OptionSpec::secret(concat!($format, ".ssl.truststore.password"), "the password of that store"),
-            OptionSpec::optional(
-                concat!($format, ".ssl.keystore.location"),
-                OptionKind::Text,
-                "a PEM file, or PEM text, with the client certificate and key",
-            ),
-            OptionSpec::secret(concat!($format, ".ssl.keystore.password"), "the password of that store"),
-            OptionSpec::secret(concat!($format, ".properties.basic.auth.user.info"), "as `basic-auth.user-info`"),
-            OptionSpec::secret(concat!($format, ".properties.bearer.auth.token"), "as `bearer-auth.token`"),
-            OptionSpec::secret(
-                concat!($format, ".properties.schema.registry.basic.auth.user.info"),
-                "as `basic-auth.user-info`",
-            ),
-            OptionSpec::optional(
-                concat!($format, ".properties.#"),
-                OptionKind::Text,
-                "the same options under their Confluent client names, such as `basic.auth.user.info`",
-            ),
-            OptionSpec::optional(concat!($format, ".schema-registry.url"), OptionKind::Text, "an older name of `url`"),
-            OptionSpec::optional(concat!($format, ".schema-registry.subject"), OptionKind::Text, "an older name of `subject`"),
-            OptionSpec::optional(concat!($format, ".schema-registry.schema"), OptionKind::Text, "an older name of `schema`"),
+        registry_options!(
+            $format,
             OptionSpec::optional(
                 concat!($format, ".timestamp_mapping.legacy"),
                 OptionKind::Boolean,
                 "sink: the same as 'avro.timestamp_mapping.legacy'",
-            ),
-            OptionSpec::optional(concat!($format, ".ignore-parse-errors"), OptionKind::Boolean, ON_ERROR),
-            $($own,)*
-        ]
+            )
+            $(, $own)*
+        )
     };
 }
 
 /// Avro records prefixed with their schema registry id.
-pub static AVRO_CONFLUENT: Format = Format::new("avro-confluent", registry_options!("avro-confluent"));
+pub static AVRO_CONFLUENT: Format = Format::new("avro-confluent", avro_registry_options!("avro-confluent"));
+
+/// The same format as [`AVRO_CONFLUENT`], under the name that it has in Confluent's Flink.
+pub static AVRO_REGISTRY: Format = Format::new("avro-registry", avro_registry_options!("avro-registry"));
 
 /// Debezium's change events in Avro.
 pub static DEBEZIUM_AVRO: Format = Format {
@@ -129,7 +82,7 @@ pub static DEBEZIUM_AVRO: Format = Format {
     metadata: DEBEZIUM_METADATA.split_at(1).1,
     ..Format::new(
         "debezium-avro-confluent",
-        registry_options!(
+        avro_registry_options!(
             "debezium-avro-confluent",
             OptionSpec::optional(
                 "debezium-avro-confluent.assume-complete-rows",

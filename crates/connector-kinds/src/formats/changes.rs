@@ -7,10 +7,6 @@ use super::{DATE_NUMBERS, FOR_FLINK, NUMBERS_COUNT, ON_ERROR, TIME_NUMBERS, json
 /// The option that declares that each event includes its schema.
 pub const DEBEZIUM_SCHEMA: &str = "debezium-json.schema-include";
 
-/// The columns of a table's PRIMARY KEY, separated by `;`. The planner sets this option of a source whose `key.fields` may name other
-/// columns. Users cannot set it.
-pub const PRIMARY_KEY: &str = "$primary-key";
-
 pub(super) const ASSUME_COMPLETE_ROWS: &str =
     "source: accept old rows that look partial, because the database is known to send complete rows; default false";
 pub(super) const IGNORE_TRUNCATE: &str =

@@ -5,12 +5,13 @@
 //! The exception is a strict CSV table, whose types come from a sample: a value in a column that is not read cannot fail it.
 
 use serde::{Deserialize, Serialize};
+use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::graph::ConnectorSpec;
 
 use crate::row_group_filter::Bound;
 
 /// The option that holds the filter. Table definitions cannot set it.
-pub const ROW_FILTER: &str = "$row-filter";
+pub const ROW_FILTER: Setting<RowFilter> = Setting::json(SettingName::RowFilter);
 
 /// The name of a column, followed by the names of nested ROW fields.
 pub type FieldPath = Vec<String>;
@@ -40,15 +41,13 @@ pub struct FieldRange {
 impl RowFilter {
     /// Returns the filter in a table's options. A filter in an unknown form is ignored, which only costs time.
     pub fn of(table: &ConnectorSpec) -> Self {
-        table.text(ROW_FILTER).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+        table.setting(&ROW_FILTER).unwrap_or_default()
     }
 
     /// Stores the filter in a table's options, unless it is empty.
     pub fn store(&self, table: &mut ConnectorSpec) {
-        if *self != Self::default()
-            && let Ok(json) = serde_json::to_string(self)
-        {
-            table.options.insert(ROW_FILTER.to_owned(), json);
+        if *self != Self::default() {
+            table.set(&ROW_FILTER, self);
         }
     }
 }

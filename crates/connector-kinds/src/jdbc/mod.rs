@@ -11,6 +11,7 @@ use std::time::Duration;
 use arrow_schema::DataType;
 use weir_types::changelog::Takes;
 use weir_types::connector::OptionEffect::{Location, Operation};
+use weir_types::connector::settings::{Setting, SettingName, UPSERT_KEY};
 use weir_types::connector::{
     Connector, ConnectorKind, Dataset, Declared, Descriptor, LegacyOptions, OptionKind, OptionSpec, Refusal, Replay,
     SECRET, TableIdentity,
@@ -37,7 +38,7 @@ pub(crate) const REPLICATION: TargetConnector = TargetConnector {
     default_options: |system, source| {
         let keeps_schemas = source == Dialect::Postgres && system == TargetKind::Database(Dialect::Postgres);
         let name = if keeps_schemas { "{schema}.{table}" } else { "{table}" };
-        vec![(system.name_option(), name), (POOL_SIZE, "4"), ("sink.parallelism", "1")]
+        vec![(system.name_option(), name), (POOL_SIZE, "4"), ("sink.parallelism", "1"), (LOCK_TIMEOUT, "10 s")]
     },
 };
 
@@ -49,6 +50,8 @@ pub const TABLE_NAME: &str = "table-name";
 pub const RETRY_TIMEOUT: &str = "connection.max-retry-timeout";
 /// The option that limits the duration of a write or a lookup.
 pub const STATEMENT_TIMEOUT: &str = "connection.statement-timeout";
+/// The option that limits the wait for a lock within that time.
+pub const LOCK_TIMEOUT: &str = "connection.lock-timeout";
 /// The option that names the column by which a scan is partitioned.
 pub const PARTITION_COLUMN: &str = "scan.partition.column";
 /// The option that limits the rows in one batch of a scan.
@@ -64,14 +67,16 @@ pub const FLUSH_INTERVAL: &str = "sink.buffer-flush.interval";
 /// The option that limits the retries of a write.
 pub const SINK_RETRIES: &str = "sink.max-retries";
 /// The internal option with which a catalog requests a list of `databases` or `tables` instead of columns.
-pub const LISTING: &str = "$list";
+pub const LISTING: Setting<String> = Setting::text(SettingName::Listing);
 /// The option for the number of connections that the tables of a job share in one TaskManager.
 pub const POOL_SIZE: &str = "connection.pool.size";
+/// The option that decides whether the writes of a sink fire PostgreSQL's triggers.
+pub const TRIGGERS: &str = "sink.triggers";
+/// The value of [`TRIGGERS`] with which the sink writes as a replica.
+pub const SKIP_TRIGGERS: &str = "skip";
 /// The name of the split of an unpartitioned scan.
 pub const WHOLE_TABLE: &str = "all";
 
-/// The internal option that is present if the table declares a primary key.
-pub(crate) const HAS_KEY: &str = "$upsert";
 const PARTITION_COUNT: &str = "scan.partition.num";
 const LOWER_BOUND: &str = "scan.partition.lower-bound";
 const UPPER_BOUND: &str = "scan.partition.upper-bound";
@@ -97,6 +102,8 @@ const OPTIONS: &[OptionSpec] = &[
         .affects(Operation),
     OptionSpec::optional(RETRY_TIMEOUT, OptionKind::Duration, "how long to try to reconnect").affects(Operation),
     OptionSpec::optional(STATEMENT_TIMEOUT, OptionKind::Duration, "how long a write or a lookup may take")
+        .affects(Operation),
+    OptionSpec::optional(LOCK_TIMEOUT, OptionKind::Duration, "how long a statement may wait for a lock")
         .affects(Operation),
     OptionSpec::optional(POOL_SIZE, OptionKind::Integer, "the number of connections that the job's tables share")
         .affects(Operation),
@@ -136,6 +143,8 @@ const OPTIONS: &[OptionSpec] = &[
         .affects(Operation),
     OptionSpec::optional(FLUSH_INTERVAL, OptionKind::Duration, "how long a row may stay buffered").affects(Operation),
     OptionSpec::optional(SINK_RETRIES, OptionKind::Integer, "how often a failed write is repeated").affects(Operation),
+    OptionSpec::optional(TRIGGERS, OptionKind::Choice(&["fire", SKIP_TRIGGERS]), "whether writes fire triggers")
+        .affects(Operation),
     OptionSpec::optional(SINK_PARALLELISM, OptionKind::Integer, "the maximum number of writing subtasks")
         .affects(Operation),
     OptionSpec::optional(
@@ -151,6 +160,7 @@ static DESCRIPTOR: Descriptor = Descriptor {
     source: true,
     sink: true,
     lookup: true,
+    queries_by_key: true,
     queries_database: true,
     legacy_options: LegacyOptions::All,
     upsert_hint: Some("Declare a PRIMARY KEY for the table, so that its rows can be updated."),
@@ -187,7 +197,7 @@ impl Connector for Jdbc {
     }
 
     fn writes_upserts(&self, table: &ConnectorSpec) -> bool {
-        table.text(HAS_KEY).is_some()
+        table.has(&UPSERT_KEY)
     }
 
     fn is_bounded(&self, _table: &ConnectorSpec) -> bool {
@@ -211,7 +221,7 @@ impl Connector for Jdbc {
 
     fn check(&self, table: &mut Declared<'_>) -> Result<(), Refusal> {
         if !table.primary_key.is_empty() {
-            table.connector.options.insert(HAS_KEY.to_owned(), table.primary_key.join(", "));
+            table.connector.set(&UPSERT_KEY, &table.primary_key.join(", "));
         }
         let Some(name) = table.connector.text(PARTITION_COLUMN) else { return Ok(()) };
         let is_ordered = |of: &DataType| of.is_numeric() || matches!(of, DataType::Date32 | DataType::Timestamp(..));
@@ -228,6 +238,9 @@ impl Connector for Jdbc {
             let error = Error::invalid("a URL cannot refer to a secret").with_hint("Write 'password' = 'secret:NAME'.");
             return Err(of(URL)(error));
         }
+        if url.dialect != Dialect::Postgres && table.text(TRIGGERS) == Some(SKIP_TRIGGERS) {
+            return Err(of(TRIGGERS)(Error::invalid("only PostgreSQL can skip triggers")));
+        }
         if subquery(table).is_none() {
             table.required(TABLE_NAME).and_then(|name| url.dialect.parse_table(name)).map_err(of(TABLE_NAME))?;
         }
@@ -237,6 +250,7 @@ impl Connector for Jdbc {
         for (key, value) in [
             (SINK_PARALLELISM, table.integer(SINK_PARALLELISM, 1)),
             (STATEMENT_TIMEOUT, table.duration_ms(STATEMENT_TIMEOUT, 1)),
+            (LOCK_TIMEOUT, table.duration_ms(LOCK_TIMEOUT, 1)),
         ] {
             if value == Ok(0) {
                 return Err(of(key)(Error::invalid(format!("option '{key}' must be greater than 0"))));

@@ -5,10 +5,11 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::graph::ConnectorSpec;
 
 /// The internal option that holds a [`Pushdown`].
-pub const PUSHDOWN: &str = "$pushdown";
+pub const PUSHDOWN: Setting<Pushdown> = Setting::json(SettingName::Pushdown);
 
 /// The part of a query that the database evaluates.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,13 +24,13 @@ impl Pushdown {
     /// Stores the conditions in the options of a table.
     pub fn store(&self, table: &mut ConnectorSpec) {
         if *self != Self::default() {
-            table.options.extend(serde_json::to_string(self).map(|text| (PUSHDOWN.to_owned(), text)));
+            table.set(&PUSHDOWN, self);
         }
     }
 
     /// Returns the conditions that are stored in the options of a table.
     pub fn of(table: &ConnectorSpec) -> Self {
-        table.text(PUSHDOWN).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+        table.setting(&PUSHDOWN).unwrap_or_default()
     }
 }
 

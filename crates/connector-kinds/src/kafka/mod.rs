@@ -23,8 +23,8 @@ use weir_types::{Error, Result};
 
 use self::positions::{TopicSubscription, Topics, unwanted};
 use self::reset::{OFFSET_RESET, OffsetReset};
-use crate::formats;
 use crate::formats::row_filter::ROW_FILTER;
+use crate::formats::{self, RegistryOptions};
 use crate::replication::{TargetConnector, TargetKind};
 
 /// The `kafka` connector.
@@ -62,6 +62,11 @@ pub const PARTITIONER: &str = "sink.partitioner";
 /// The option for the partition discovery interval.
 pub const DISCOVERY: &str = "scan.topic-partition-discovery.interval";
 
+/// The record header in which Confluent's serializers can put the schema id of the key.
+pub const KEY_SCHEMA_ID: &str = "__key_schema_id";
+/// The record header in which Confluent's serializers can put the schema id of the value.
+pub const VALUE_SCHEMA_ID: &str = "__value_schema_id";
+
 /// The property for the timeout after which brokers abort a transaction.
 pub const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
 /// The default transaction timeout, which equals the brokers' default maximum. Kafka's client default of one minute is
@@ -94,6 +99,7 @@ static UPSERTS: Descriptor = Descriptor {
     formats: formats::ALL,
     metadata_written: &["topic", "headers", "timestamp"],
     is_upsert: true,
+    infers_columns: true,
     ..descriptor("upsert-kafka", options::UPSERTS)
 };
 
@@ -136,6 +142,16 @@ impl Connector for Kafka {
         // The changes of a key have an order only while they are in one partition.
         let has_keyed_changes = || table.text(KEY_FORMAT).is_some() && self.takes(table) != Takes::Inserts;
         if option.key == PARTITIONER && has_keyed_changes() { OptionEffect::Key } else { option.effect }
+    }
+
+    fn starting_at(&self, table: &ConnectorSpec, time_ms: Option<u64>) -> Option<ConnectorSpec> {
+        const MODE: &str = "scan.startup.mode";
+        self.descriptor().option(MODE)?;
+        let mut table = table.clone();
+        table.options.retain(|key, _| !key.starts_with("scan.startup."));
+        table.options.insert(MODE.to_owned(), if time_ms.is_some() { "timestamp" } else { "latest-offset" }.to_owned());
+        table.options.extend(time_ms.map(|time_ms| ("scan.startup.timestamp-millis".to_owned(), time_ms.to_string())));
+        Some(table)
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {
@@ -384,7 +400,7 @@ pub fn of_format(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
         return table.clone();
     }
     let of_keys = |(key, value): (&String, &String)| {
-        if key == ROW_FILTER {
+        if key == ROW_FILTER.key() {
             return None;
         }
         // The options that the JobManager adds, such as the roots and the allowed hosts, restrict both formats.
@@ -392,6 +408,18 @@ pub fn of_format(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
         Some((key.to_owned(), value.clone()))
     };
     ConnectorSpec { kind: table.kind, options: table.options.iter().filter_map(of_keys).collect() }
+}
+
+/// Like [`of_format`], and defaults the subject of a registry format to `<topic>-key` or `<topic>-value`.
+pub fn of_format_with_subject(table: &ConnectorSpec, is_key: bool) -> ConnectorSpec {
+    let mut format = of_format(table, is_key);
+    let unset = RegistryOptions::of(&format).filter(|options| options.subjects().is_empty());
+    let topics = Topics::of(table).ok();
+    if let Some((options, topic)) = unset.zip(topics.as_ref().and_then(Topics::only)) {
+        let option = format!("{}.subject", options.format);
+        format.options.insert(option, format!("{topic}-{}", if is_key { "key" } else { "value" }));
+    }
+    format
 }
 
 /// Returns the names that the key columns have in the table. They are needed if values omit these columns, or if a

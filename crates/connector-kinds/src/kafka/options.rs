@@ -223,4 +223,5 @@ pub(super) const UPSERTS: &[OptionSpec] = &[
     GUARANTEE,
     PREFIX,
     NAMING,
+    COLUMN_TYPE,
 ];

@@ -18,7 +18,8 @@ use weir_types::stream::{Offset, StreamName};
 use weir_types::{Code, Error, Result};
 
 use crate::formats::{
-    AVRO, AVRO_CONFLUENT, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, MAXWELL, OGG, PROTOBUF, RAW, UPSERTS,
+    AVRO, AVRO_CONFLUENT, AVRO_REGISTRY, CANAL, CSV, DEBEZIUM, DEBEZIUM_AVRO, JSON, JSON_REGISTRY, MAXWELL, OGG,
+    PROTO_REGISTRY, PROTOBUF, RAW, UPSERTS,
 };
 
 /// The `stream-store` connector.
@@ -46,6 +47,9 @@ static STREAMS: Descriptor = Descriptor {
         &RAW,
         &AVRO,
         &AVRO_CONFLUENT,
+        &AVRO_REGISTRY,
+        &JSON_REGISTRY,
+        &PROTO_REGISTRY,
         &PROTOBUF,
         &DEBEZIUM,
         &DEBEZIUM_AVRO,
@@ -76,6 +80,9 @@ const OPTIONS: &[OptionSpec] = &[
             "raw",
             "avro",
             "avro-confluent",
+            "avro-registry",
+            "json-registry",
+            "proto-registry",
             "protobuf",
             DEBEZIUM_JSON,
             "debezium-avro-confluent",
@@ -141,6 +148,12 @@ impl Connector for Streams {
 
     fn identity(&self, table: &ConnectorSpec) -> TableIdentity {
         stream(table).map(|stream| Dataset::new(format!("stream {stream}"), []).into()).unwrap_or_default()
+    }
+
+    fn starting_at(&self, table: &ConnectorSpec, time_ms: Option<u64>) -> Option<ConnectorSpec> {
+        let mut table = table.clone();
+        table.options.insert("scan.startup.mode".to_owned(), "latest".to_owned());
+        time_ms.is_none().then_some(table)
     }
 
     fn takes(&self, table: &ConnectorSpec) -> Takes {

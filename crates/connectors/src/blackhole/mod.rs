@@ -43,4 +43,8 @@ impl Sink for BlackholeSink {
         info!(table = %self.table, rows = self.rows, "blackhole finished");
         Ok(None)
     }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the emitted changes add up to the table's rows that fit their declared types, as a new copy would find them.
 
-use weir_dataflow::dead_letters::DeadLetter;
+use weir_dataflow::dead_letters::{DeadLetter, FailedStep};
 use weir_dataflow::element::{Batch, RowOp};
 use weir_types::Result;
 use weir_types::graph::SourceSpec;
@@ -48,7 +48,12 @@ impl TableRows {
         let is_upsert = spec.connector.is_upsert();
         let (mut rows, mut ops) = cursor::changelog(changes, is_upsert);
         let mut decoded = decode(&rows, &ops)?;
-        let letters = std::mem::take(&mut decoded.letters);
+        let mut letters = std::mem::take(&mut decoded.letters);
+        for (letter, row) in letters.iter_mut().zip(&decoded.misfits) {
+            if [UPDATE_BEFORE, DELETE].contains(&ops[*row]) {
+                letter.step = FailedStep::DecodingOldRow;
+            }
+        }
         if is_upsert && !decoded.misfits.is_empty() {
             // No old row follows, so the key must remove the version that the job has.
             for &row in &decoded.misfits {

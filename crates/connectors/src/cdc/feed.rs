@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use weir_connector_kinds::cdc::{CopyProgress, RESYNC_HINT, TablePosition, out_of_sync};
+use weir_connector_kinds::replication::{PlannedTypes, is_fault_of_table};
 use weir_connector_kinds::unlogged::{TableAudit, UnloggedChange, resyncs_automatically};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::delivery::{CopyRole, OutputNeeds};
@@ -116,6 +117,17 @@ impl Feed {
             && matches!(self.needs.role, CopyRole::Repairable | CopyRole::Bystander)
             && resyncs_automatically(&self.spec.connector)
             && !self.is_bounded()
+    }
+
+    /// Marks a fault of a replicated table as a reason to halt, if the leader can park the table when a copy fails too.
+    pub(super) fn confined(&self, error: Error) -> Error {
+        let stands_alone = match self.needs.role {
+            CopyRole::Repairable => !self.has_epochs(),
+            CopyRole::Bystander => true,
+            CopyRole::Strict | CopyRole::Background => false,
+        };
+        let is_repairable = || PlannedTypes::watched(&self.spec.connector).is_some_and(|planned| planned.is_repairable);
+        if stands_alone && is_fault_of_table(&error) && is_repairable() { out_of_sync(error) } else { error }
     }
 
     /// Leaves the table at its position. The warning makes the JobManager start a resync.
@@ -291,15 +303,18 @@ impl Feed {
 fn update_scope(table: &mut CapturedTable) {
     let CapturedTable { spec, position, needs, .. } = table;
     let stored = spec.scan_schema.fields().iter().enumerate().filter(|(index, _)| !spec.metadata.contains_key(index));
-    let columns: Vec<u32> = stored.map(|(_, field)| xxh3_64(field.name().to_lowercase().as_bytes()) as u32).collect();
+    let names: Vec<&str> = stored.map(|(_, field)| field.name().as_str()).collect();
+    let hash = |name: &&str| xxh3_64(name.to_lowercase().as_bytes()) as u32;
     if position.copy != CopyProgress::NotStarted {
         if position.scope.columns.is_empty() {
             return;
         }
-        if needs.accepts_repeats && !columns.iter().all(|column| position.scope.columns.contains(column)) {
+        let history = PlannedTypes::of(&spec.connector).map(|planned| planned.history).unwrap_or_default();
+        let is_in_sinks = |name: &&str| position.scope.columns.contains(&hash(name)) || history.covers(name);
+        if needs.accepts_repeats && !names.iter().all(is_in_sinks) {
             position.copy = CopyProgress::Through(Vec::new());
             position.scope.is_repeated = true;
         }
     }
-    position.scope.columns = columns;
+    position.scope.columns = names.iter().map(hash).collect();
 }

@@ -166,4 +166,8 @@ impl Source for CdcSource {
     fn release_before(&mut self, offset: u64) {
         self.feed.released_offset.store(offset.min(self.position.log.offset), Ordering::Relaxed);
     }
+
+    fn awaits_splits(&self) -> bool {
+        false
+    }
 }

@@ -50,15 +50,17 @@ pub(super) async fn run<D: Database>(feeds: &[Arc<Feed>]) -> Result<()> {
             feeds.iter().take(1).for_each(|feed| feed.epochs.close(feeds.len()));
             return std::future::pending().await;
         }
-        let result = read::<D>(&active, feeds.len()).await;
+        let mut result = read::<D>(&active, feeds.len()).await;
         // A change of a replicated table can fail any step that describes it.
-        if let Err(error) = &result
+        if let Err(error) = result.clone()
             && error.facts.is_none()
         {
             for feed in &active {
                 let cause = explained(feed, error.clone()).await;
                 if feed.halts_on(&cause) {
                     feed.halt(cause);
+                } else if cause.facts.is_some() {
+                    result = Err(cause);
                 }
             }
         }
@@ -89,13 +91,19 @@ async fn connect<D: Database>(feeds: &[Arc<Feed>]) -> Result<D> {
         Err(error) if !error.code.is_retryable() && PlannedTypes::of(&feeds[0].spec.connector).is_some() => error,
         connected => return connected,
     };
+    let mut faults = Vec::new();
     for feed in feeds {
         let alone =
             async { planned_types::check(&feed.spec).await.and(D::connect(vec![feed.table()]).await.map(drop)) };
         match in_time(alone).await {
             Err(cause) if feed.halts_on(&cause) => feed.halt(cause),
+            Err(cause) if feed.halts_on(&feed.confined(cause.clone())) => faults.push((feed, cause)),
             result => result?,
         }
+    }
+    // An error that all tables have is one of the server or the login.
+    if faults.len() < feeds.len() {
+        faults.into_iter().for_each(|(feed, cause)| feed.halt(feed.confined(cause)));
     }
     Err(error)
 }
@@ -201,6 +209,7 @@ impl<D: Database> Session<'_, D> {
 
     /// Halts a table if it waits for a resync after this error, with which the session must end.
     fn blame(&self, table: usize, error: Error) -> Error {
+        let error = self.feeds[table].confined(error);
         if self.feeds[table].halts_on(&error) {
             self.feeds[table].halt(error.clone());
         }

@@ -21,7 +21,7 @@ use weir_types::{Error, Result};
 use self::columns::{Column, Rows};
 use crate::Runtime;
 use crate::random::Draws;
-use crate::shares::{Split, Splits, Step, elapsed_ms};
+use crate::shares::{Split, Splits, Step, elapsed_ms, emit_rate};
 
 /// The approximate size limit of a batch, which reduces the row count for wide rows.
 const BATCH_BYTES: u64 = 4 << 20;
@@ -71,7 +71,7 @@ impl DatagenSource {
         Ok(Self {
             schema: spec.scan_schema,
             columns,
-            splits: Splits::new(splits, count, Some(rate), schedule),
+            splits: Splits::new(splits, count, emit_rate(&spec.connector, rate), schedule),
             rate,
             rows_max: (BATCH_BYTES / row_bytes).max(1),
             batch_size,
@@ -114,5 +114,13 @@ impl Source for DatagenSource {
             Step::Make(split, limit) => self.generate(split, limit),
             Step::End => Ok(SourceEvent::End),
         }
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_dataflow::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
     }
 }

@@ -41,6 +41,7 @@ impl DeferringSink {
 }
 
 #[async_trait(?Send)]
+#[deny(clippy::missing_trait_methods, reason = "a wrapper must pass every call on")]
 impl Sink for DeferringSink {
     fn write(&mut self, batch: &Batch) -> Result<()> {
         let written = self.deletes.absorb(batch)?;
@@ -67,6 +68,20 @@ impl Sink for DeferringSink {
     fn flush(&mut self) -> Result<()> {
         self.release()?;
         self.sink.flush()
+    }
+
+    fn correct(&mut self, corrections: &Batch) -> Result<()> {
+        // A correction must not overtake a deferred delete of its key.
+        self.write(corrections)
+    }
+
+    fn end_replay(&mut self) -> Result<()> {
+        self.sink.end_replay()
+    }
+
+    fn before_commit(&mut self, barrier: BarrierId, is_last: bool) -> Result<bool> {
+        self.release()?;
+        self.sink.before_commit(barrier, is_last)
     }
 
     fn pending_rows(&self) -> Option<PendingRows> {

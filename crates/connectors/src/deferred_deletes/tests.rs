@@ -40,6 +40,10 @@ impl Sink for RecordingSink {
     async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
 }
 
 fn changes(keys: &[i32]) -> Batch {

@@ -21,7 +21,7 @@ use weir_types::{Error, Result};
 use self::columns::{Column, Seed};
 use crate::Runtime;
 use crate::random::Draws;
-use crate::shares::{Split, Splits, Step, elapsed_ms};
+use crate::shares::{Split, Splits, Step, elapsed_ms, emit_rate};
 
 /// The maximum estimated size of a batch of more than one row.
 const BATCH_BYTES: u64 = 16 << 20;
@@ -70,7 +70,7 @@ impl FakerSource {
         Ok(Self {
             columns,
             schema: Arc::clone(&spec.scan_schema),
-            splits: Splits::new(splits, count, Some(rate), schedule),
+            splits: Splits::new(splits, count, emit_rate(&spec.connector, rate), schedule),
             rate,
             rows_max: (BATCH_BYTES / row_bytes.max(1)).max(1),
             batch_size,
@@ -107,5 +107,13 @@ impl Source for FakerSource {
             Step::Make(split, limit) => self.generate(split, limit),
             Step::End => Ok(SourceEvent::End),
         }
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_dataflow::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
     }
 }

@@ -55,6 +55,8 @@ pub(super) fn of_invalid(bytes: u64) -> u64 {
 pub(super) fn of(file: &FileReader, key: FileKey, table: &ConnectorSpec) -> Result<Fingerprint> {
     let unreadable = |error: io::Error| Error::io(format!("could not read {}", file.location()), &error);
     let size = file.info().bytes;
+    // Snapshots have fingerprints that cover the zeros before the first record, and a hole can be very large.
+    let open = || input::open_skipping(file.clone(), 0);
     match key {
         FileKey::Path => Ok(Fingerprint::Absent),
         FileKey::AvroHeader => {
@@ -69,7 +71,7 @@ pub(super) fn of(file: &FileReader, key: FileKey, table: &ConnectorSpec) -> Resu
         FileKey::Delimited => of_prefix(input::unpacked(file.clone())?, delimited_end).map_err(unreadable),
         FileKey::Object => {
             let object_end = |text: &[u8]| memchr::memchr(b'}', text);
-            of_prefix(input::open(file.clone())?, object_end).map_err(unreadable)
+            of_prefix(open()?, object_end).map_err(unreadable)
         }
         FileKey::Line => {
             // The reader accepts a complete object without its line break.
@@ -78,7 +80,7 @@ pub(super) fn of(file: &FileReader, key: FileKey, table: &ConnectorSpec) -> Resu
                 is_json && text.trim_ascii().starts_with(b"{") && serde_json::from_slice::<&RawValue>(text).is_ok()
             };
             let end = |text: &[u8]| line_end(text).or_else(|| is_object(text).then_some(text.len()));
-            of_prefix(input::open(file.clone())?, end).map_err(unreadable)
+            of_prefix(open()?, end).map_err(unreadable)
         }
         FileKey::TwoLines => {
             let mut has_only_header = false;
@@ -88,7 +90,7 @@ pub(super) fn of(file: &FileReader, key: FileKey, table: &ConnectorSpec) -> Resu
                 has_only_header = start >= text.len();
                 Some(start + line_end(text.get(start..)?)?)
             };
-            match of_prefix(input::open(file.clone())?, end).map_err(unreadable)? {
+            match of_prefix(open()?, end).map_err(unreadable)? {
                 Fingerprint::Provisional(_) if has_only_header => Ok(Fingerprint::Absent),
                 fingerprint => Ok(fingerprint),
             }

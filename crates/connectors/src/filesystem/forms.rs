@@ -334,3 +334,16 @@ async fn a_strict_table_rounds_no_digits_and_names_the_option_for_the_type() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_title_and_the_hole_of_a_truncated_log_are_skipped() {
+    let column = || vec![Field::new("s", DataType::Utf8, true)];
+    let hole = "\0".repeat(100_000);
+    for (format, file, options) in [
+        ("csv", "Sales \"Q1\n\ns\na\n".to_owned(), &[HEADER, ("csv.skip-lines", "2")][..]),
+        ("json", format!("{hole}{{\"s\": \"a\"}}\n"), &[]),
+        ("raw", format!("{hole}a\n"), &[]),
+    ] {
+        assert_eq!(read(format, column(), file.as_bytes(), options).await.unwrap(), "{\"s\":\"a\"}\n", "{format}");
+    }
+}

@@ -356,13 +356,19 @@ impl VersionTracker {
         let version = opened_version(file, listed);
         let hash = (is_monitored && version.bytes > checksum::ENDS_BYTES).then(|| ContentHash::observing(file));
         let checksum = is_monitored.then(|| checksum::of_ends(file, version.bytes)).transpose()?;
-        let probe = checksum.and_then(|_| probe::of(file, version.bytes));
+        // The probe of a compressed file would delay its first rows.
+        let probe = checksum
+            .filter(|_| file.location().is_local() && !copies::is_compressed(file))
+            .and_then(|_| probe::of(file, version.bytes));
         Ok(Self { opened: FileVersion { checksum, probe, ..version }, hash })
     }
 
     /// Returns the version after the last record. Reads the bytes that the decoder has skipped. Blocks.
     pub(super) fn finish(self, file: &FileReader, is_growing: bool) -> FileVersion {
-        let opened = if is_growing { self.opened.growing() } else { self.opened };
+        let mut opened = if is_growing { self.opened.growing() } else { self.opened };
+        if !is_growing && opened.checksum.is_some() && opened.probe.is_none() {
+            opened.probe = probe::of(file, opened.bytes);
+        }
         let Some(hash) = self.hash else { return opened };
         // All rows have been read, so a file that is deleted or replaced just now must not fail the job.
         let checksum = hash.up_to(file, opened.bytes).inspect_err(|error| {

@@ -241,6 +241,7 @@ mod tests {
             metadata: BTreeMap::from([(0, key(1, "hm")), (2, key(0, "dt"))]),
             primary_key: Vec::new(),
             ignores_update_before: false,
+            lineage: Default::default(),
         }
     }
 

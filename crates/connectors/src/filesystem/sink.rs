@@ -143,4 +143,8 @@ impl Sink for FilesystemSink {
         self.announce_barrier(true)?;
         self.writer.prepare(END_OF_INPUT).await
     }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
 }

@@ -27,13 +27,14 @@ use weir_connector_control::filesystem::input;
 use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_control::filesystem::version;
 use weir_connector_kinds::filesystem as kind;
-use weir_connector_kinds::formats::{JSON_MULTI_LINE, PARQUET_STRICT};
+use weir_connector_kinds::formats::{CSV_SKIP_LINES, JSON_MULTI_LINE, PARQUET_STRICT};
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::dead_letters::DeadLetter;
 use weir_dataflow::listing::{FileIdentity, FileLister, FileVersion, ListedFile};
-use weir_dataflow::source::{REPLAY_OPTION, Source, SourceContext, SourceEvent};
+use weir_dataflow::source::{FileSource, Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_storage::{FileReader, Location};
+use weir_types::connector::settings::REPLAY;
 use weir_types::graph::ConnectorSpec;
 use weir_types::snapshot::SplitPosition;
 use weir_types::split_state::SplitState;
@@ -276,7 +277,7 @@ impl FilesystemSource {
                     identity,
                 )
             });
-            let is_required = file.position > 0 || self.connector.options.contains_key(REPLAY_OPTION);
+            let is_required = file.position > 0 || self.connector.has(&REPLAY);
             let needs_info = self.metadata.needs_info();
             let lookup = self.io.spawn_blocking(move || {
                 let opened = identified.map(|(lister, listed, identity)| {
@@ -320,7 +321,7 @@ impl FilesystemSource {
             decoder = Some(format::file_decoder(&connector, Arc::clone(&columns), &io)?);
         }
         let lent = decoder.take_if(|_| matches!(reading, Reading::Texts(..)));
-        let is_replay = self.connector.options.contains_key(REPLAY_OPTION);
+        let is_replay = self.connector.has(&REPLAY);
         let listed = file.version.clone();
         let is_partial = position > 0 || end.is_some() || range.is_some();
         let allows_changes = self.connector.boolean(kind::ALLOW_CHANGED_FILES, false)?;
@@ -363,7 +364,9 @@ impl FilesystemSource {
                         let create = || format::file_decoder(unicode.as_ref().unwrap_or(&connector), columns, &io);
                         let decoder = lent.filter(|_| unicode.is_none()).map_or_else(create, Ok)?;
                         let is_multi_line = connector.boolean(JSON_MULTI_LINE, false)?;
-                        let mut texts = Texts { framing, is_multi_line, header, columns: names, decoder, watch };
+                        let title_lines = connector.integer(CSV_SKIP_LINES, 0)?;
+                        let mut texts =
+                            Texts { framing, is_multi_line, title_lines, header, columns: names, decoder, watch };
                         texts.read(file, range.as_ref(), position, &batch_size, take_rows)?;
                         if unicode.is_none() {
                             let _cancelled = sender.blocking_send(Ok(Read::Decoder(Box::new(texts.decoder))));
@@ -559,8 +562,14 @@ impl Source for FilesystemSource {
         Ok(())
     }
 
-    fn lister(&self) -> Result<Box<dyn FileLister>> {
-        Ok(Box::new(self.lister.clone()))
+    fn files(&mut self) -> Option<&mut dyn FileSource> {
+        Some(self)
+    }
+}
+
+impl FileSource for FilesystemSource {
+    fn lister(&self) -> Box<dyn FileLister> {
+        Box::new(self.lister.clone())
     }
 
     fn assign_file(&mut self, split: usize, file: Option<(ListedFile, u64)>) {

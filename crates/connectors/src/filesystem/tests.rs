@@ -423,7 +423,7 @@ async fn the_ranges_of_a_text_file_resume_at_their_own_positions() {
 #[tokio::test]
 async fn positions_in_a_parquet_file_include_the_skipped_row_groups() {
     let directory = tempfile::tempdir().unwrap();
-    let table = table(directory.path(), &[("format", "parquet"), (ROW_GROUP_FILTER, "0:0:9")]);
+    let table = table(directory.path(), &[("format", "parquet"), (ROW_GROUP_FILTER.key(), "0:0:9")]);
     let file = fs::File::create(directory.path().join("a")).unwrap();
     let mut writer = parquet::arrow::ArrowWriter::try_new(file, rows(0..0).schema(), None).unwrap();
     for first in [50, 2, 60, 6, 70] {

@@ -23,11 +23,16 @@ const VALUES_MAX: usize = 1 << 20;
 /// The approximate limit on the input of one batch. Smaller batches would be concatenated later, which copies them.
 const BATCH_BYTES: usize = 2 << 20;
 
+const SKIPPED_HOLE: &str = "a file begins with zero bytes, which are skipped; a log gets them if it is truncated while its writer \
+    is not in append mode, so redirect the writer's output with >> instead of >";
+
 /// The reader and decoder of a line-based file.
 pub(super) struct Texts<'a> {
     pub(super) framing: Framing,
     /// Whether the file has JSON objects that are not on lines of their own.
     pub(super) is_multi_line: bool,
+    /// The number of lines before the header and the records. Such a file is never divided into ranges.
+    pub(super) title_lines: u64,
     /// Present if the file begins with a header.
     pub(super) header: Option<HeaderCheck>,
     /// The names of the table's columns.
@@ -74,6 +79,8 @@ impl Texts<'_> {
                 self.next_header(&mut reader).map_err(in_file)?;
             }
         }
+        let has_hole = path.is_local() && input::begins_with_hole(&file.read_range(0..input::HOLE_BYTES_MIN as u64)?);
+        let mut hole_warning = has_hole.then(|| DecodeWarning { message: SKIPPED_HOLE, location: path.to_string() });
         reader.pass(skip);
         let records_in_memory = (VALUES_MAX / self.columns.len().max(1)).max(1);
         loop {
@@ -100,7 +107,7 @@ impl Texts<'_> {
                 return Ok(());
             }
             let mut decoded = self.decoder.finish()?;
-            decoded.warnings.extend(warning.take());
+            decoded.warnings.extend(warning.take().into_iter().chain(hole_warning.take()));
             if !take(decoded, records) {
                 return Ok(());
             }
@@ -130,7 +137,7 @@ impl Texts<'_> {
     /// Returns the reader of a file or a range, and the byte at which it starts.
     fn open_records(&self, file: &FileReader, range: Option<&Range<u64>>) -> Result<(RecordReader<input::Input>, u64)> {
         let (mut reader, start) = match range {
-            None => (RecordReader::new(self.open_whole(file)?, self.framing, 0), 0),
+            None => (RecordReader::new(self.open_whole(file)?, self.framing, 0).after_title(self.title_lines), 0),
             Some(range) => ranges::open(file, self.framing, range)
                 .map_err(|error| io_error(format!("could not read {}", file.location()), &error))?,
         };

@@ -8,6 +8,9 @@ use serde_json::Value;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::Error;
 
+use super::registry::SchemaType;
+use super::registry::frame::Frame;
+
 /// The number of records after which a column counts as absent.
 const RECORDS_AWAITED: usize = 20;
 /// The number of records in which names are searched. Afterwards, only a value ends an absence.
@@ -54,6 +57,7 @@ impl AbsentColumns {
         let mut found: Vec<_> = self.fields.extract_if(.., |field| value_count(rows, &field.path) > 0).collect();
         // A field whose value is null is not absent.
         for record in records.iter().take(RECORDS_SEARCHED.saturating_sub(self.records)) {
+            let record = Frame::prefixed(SchemaType::Json, record).map_or(*record, |frame| frame.payload);
             if !self.fields.is_empty()
                 && let Ok(record) = serde_json::from_slice::<Value>(record)
             {

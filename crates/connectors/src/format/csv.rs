@@ -13,7 +13,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray};
 use arrow_schema::{DataType, SchemaRef};
 use weir_connector_kinds::formats::{
-    CSV_CHARSET, CSV_DATE_ORDER, CSV_DECIMAL_SEPARATOR, CSV_NULL_MARKERS, CSV_STRICT, csv_character,
+    CSV_CHARSET, CSV_DATE_ORDER, CSV_DECIMAL_SEPARATOR, CSV_NULL_MARKERS, CSV_SKIP_LINES, CSV_STRICT, csv_character,
 };
 use weir_dataflow::element::RowOp;
 use weir_formats::charset::Charset;
@@ -61,6 +61,8 @@ pub(crate) struct CsvOptions {
     allow_trailing_delimiter: bool,
     /// The first line names the columns and is not a record.
     ignore_first_line: bool,
+    /// See [`CSV_SKIP_LINES`].
+    title_lines: u64,
     /// See [`CSV_STRICT`].
     is_strict: bool,
     charset: Charset,
@@ -89,6 +91,7 @@ impl CsvOptions {
             allow_quoted_nulls: Ambiguity::QuotedNull.is_enabled(spec)?,
             allow_trailing_delimiter: Ambiguity::TrailingDelimiter.is_enabled(spec)?,
             ignore_first_line: spec.boolean("csv.ignore-first-line", false)?,
+            title_lines: spec.integer(CSV_SKIP_LINES, 0)?,
             is_strict: spec.boolean(CSV_STRICT, false)?,
             charset: Charset::of(spec, CSV_CHARSET)?,
             date_order: DateOrder::of(spec, CSV_DATE_ORDER),
@@ -107,6 +110,11 @@ impl CsvOptions {
 
     /// Returns the line with which a written file begins, which is empty unless the table's files have a header.
     pub(crate) fn header_line(&self, schema: &SchemaRef) -> Result<Vec<u8>> {
+        if self.title_lines > 0 {
+            return Err(Error::invalid(format!("a table with '{CSV_SKIP_LINES}' cannot be written"))
+                .with_detail("It would skip the first rows of the written files.")
+                .with_hint("Write to a table without that option."));
+        }
         let mut line = Records::default();
         if self.ignore_first_line {
             let names = schema.fields().iter().map(|field| field.name().as_str());
@@ -508,15 +516,14 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
     const NULLS: [&str; 8] = ["null", "\\n", "na", "n/a", "none", "nan", "nil", "-"];
     let text = text.trim();
     if NULLS.contains(&text.to_ascii_lowercase().as_str()) {
-        // Unlike the literal, a marker leaves the other NULLs and the strings of an inferred table as they are.
-        let setting = match options.is_strict || options.null_literal.is_some() || !options.null_markers.is_empty() {
-            true => format!(
-                "'{CSV_NULL_MARKERS}' = '{}'",
-                [&options.null_markers[..], &[text.to_owned()]].concat().join(";")
-            ),
-            false => format!("'csv.null-literal' = '{text}'"),
-        };
-        return flaw.with_hint(format!("If '{text}' stands for NULL, set {setting}."));
+        // Unlike the literal, a marker changes no record that was valid, so a failed job can resume with it.
+        let markers = [&options.null_markers[..], &[text.to_owned()]].concat().join(";");
+        let mut hint = format!("If '{text}' stands for NULL, set '{CSV_NULL_MARKERS}' = '{markers}'.");
+        if !options.is_strict && options.null_literal.is_none() {
+            hint +=
+                &format!(" If it does so in strings too, set 'csv.null-literal' = '{text}' and read the input again.");
+        }
+        return flaw.with_hint(hint);
     }
     if column.data_type().is_numeric() && options.decimal_separator.is_none() && text.parse::<f64>().is_err() {
         let fitting = DecimalSeparator::ALL.into_iter().filter(|separator| separator.to_plain(text).is_some());
@@ -536,7 +543,8 @@ fn explained(flaw: DecodeError, column: &Column, text: &str, options: &CsvOption
     }
     if text.to_lowercase() == column.name().to_lowercase() {
         return flaw.with_hint(if options.ignore_first_line {
-            "This looks like a header, but only the first line is skipped. Remove the lines before it, or the repeated header."
+            "This looks like a header, but only the first line is skipped. Set 'csv.skip-lines' to the number of lines \
+             before it, or remove it if it repeats the header."
         } else {
             "If the first line names the columns, set 'csv.ignore-first-line' = 'true'."
         });

@@ -20,6 +20,8 @@ use super::absent_columns::RowPlace;
 use super::columns::{Count, ValueEncoding, Values};
 use super::json_text::{Cursor, push_without_blanks};
 use super::members::{Member, MemberPosition, next_known};
+use super::registry::SchemaType;
+use super::registry::frame::Frame;
 use super::row_filter::Verdict;
 use super::rows::{Decoder, Misfits, Read, Rows};
 use super::times::{SECONDS_A_DAY, Units};
@@ -66,7 +68,7 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder
     decoder.expect(numbers(spec));
     decoder.watch_absent_columns(RowPlace::Root, |_| true);
     if spec.boolean(JSON_STRICT, false)? {
-        let declared = spec.text(DECLARED_FIELDS).and_then(|fields| serde_json::from_str(fields).ok());
+        let declared = spec.text_setting(&DECLARED_FIELDS).and_then(|fields| serde_json::from_str(fields).ok());
         decoder.make_strict(&declared.unwrap_or_default());
     }
     Ok(decoder)
@@ -111,7 +113,7 @@ fn has_duplicates(hashes: &[u64]) -> bool {
 
 impl Read for Objects {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
-        self.read_text(text(record)?, rows)
+        self.read_text(text(record).map_err(|flaw| framed_or(flaw, record))?, rows)
     }
 
     fn read_text(&mut self, text: &str, rows: &mut Rows) -> Result<(), DecodeError> {
@@ -135,7 +137,7 @@ impl Read for Objects {
                     self.row(&mut cursor, rows)?;
                 }
             }
-            _ => return Err(DecodeError::of("not a JSON object")),
+            _ => return Err(framed_or(DecodeError::of("not a JSON object"), text.as_bytes())),
         }
         self.raise_warnings(rows);
         if !cursor.rest().is_empty() && cursor.peek().is_some() {
@@ -143,6 +145,18 @@ impl Read for Objects {
         } else {
             Ok(())
         }
+    }
+}
+
+/// Returns `flaw`, unless the record is JSON after the id of a schema.
+#[cold]
+fn framed_or(flaw: DecodeError, record: &[u8]) -> DecodeError {
+    match Frame::prefixed(SchemaType::Json, record) {
+        Some(Frame { id, payload: [b'{' | b'[', ..], .. }) => {
+            DecodeError::of(format!("the record begins with the id of schema {id} in a schema registry"))
+                .with_hint("Set 'format' = 'json-registry', and 'json-registry.url' to the schema registry.")
+        }
+        _ => flaw,
     }
 }
 

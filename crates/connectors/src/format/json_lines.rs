@@ -188,6 +188,11 @@ impl JsonEncoder {
         Self::with(setting(spec, "timestamp-format.standard") == Some("ISO-8601"), !leaves_nulls_out, schema)
     }
 
+    /// Writes times as JSON Schema's formats require, whatever the table's options say.
+    pub(super) fn in_iso_8601(self) -> Self {
+        Self { is_iso_8601: true, ..self }
+    }
+
     fn with(is_iso_8601: bool, has_nulls: bool, schema: &SchemaRef) -> Result<Self> {
         let has_type = |data_type: &DataType| {
             json::has_type(data_type) || matches!(data_type, DataType::Duration(_) | DataType::Interval(_))

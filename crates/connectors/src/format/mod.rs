@@ -15,6 +15,7 @@ mod decimal;
 mod digits;
 pub(crate) mod json;
 pub(crate) mod json_lines;
+mod json_schema;
 pub(crate) mod layout;
 mod members;
 pub(crate) mod parquet;
@@ -30,20 +31,25 @@ mod tests;
 mod times;
 pub(crate) mod written;
 
-use arrow::array::RecordBatch;
+use std::sync::Arc;
+
+use arrow::array::{BooleanArray, RecordBatch};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::filter_record_batch;
 use arrow_schema::{DataType, SchemaRef};
 use async_trait::async_trait;
 use tokio::runtime::Handle;
+use weir_connector_kinds::formats::DECLARED_FIELDS;
 use weir_dataflow::element::Batch;
+use weir_dataflow::warnings::SourceWarnings;
 use weir_formats::json_text;
 pub(crate) use weir_formats::{DecodeError, RECORD_BYTES_MAX, csv_fields};
-use weir_types::connector::DEBEZIUM_JSON;
+use weir_types::connector::{DEBEZIUM_JSON, DELETED_COLUMN};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use self::avro::AvroEncoder;
 use self::avro::container::Container;
-use self::avro::registered::RegisteredEncoder;
 use self::columns::Column;
 use self::csv::{CsvEncoder, CsvOptions};
 use self::json_lines::JsonEncoder;
@@ -63,8 +69,9 @@ pub(crate) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> R
         "csv" => csv::decoder(spec, schema, &CsvOptions::new(spec)?),
         "raw" => raw::decoder(spec, schema),
         "avro" => avro::decoder(spec, schema),
-        "avro-confluent" => avro::registered::decoder(spec, schema, io, false),
-        "debezium-avro-confluent" => avro::registered::decoder(spec, schema, io, true),
+        "avro-confluent" | "avro-registry" | "debezium-avro-confluent" => avro::registered::decoder(spec, schema, io),
+        "json-registry" => json_schema::decoder(spec, schema, io),
+        "proto-registry" => protobuf::registered::decoder(spec, schema, io),
         "protobuf" => protobuf::decoder(spec, schema, io),
         DEBEZIUM_JSON | "canal-json" | "maxwell-json" | "ogg-json" => change::json::decoder(spec, schema),
         other => Err(unknown(other)),
@@ -89,8 +96,11 @@ pub(crate) fn encoder(spec: &ConnectorSpec, schema: &SchemaRef, io: &Handle) -> 
         "csv" => Box::new(CsvEncoder::new(schema, CsvOptions::new(spec)?)?),
         "raw" => Box::new(RawEncoder::new(spec, schema)?),
         "avro" => Box::new(AvroEncoder::new(spec, schema)?),
-        "avro-confluent" => Box::new(RegisteredEncoder::new(spec, schema, io, false)?),
-        "debezium-avro-confluent" => Box::new(RegisteredEncoder::new(spec, schema, io, true)?),
+        "avro-confluent" | "avro-registry" | "debezium-avro-confluent" => {
+            Box::new(avro::registered::encoder(spec, schema, io)?)
+        }
+        "json-registry" => Box::new(json_schema::encoder(spec, schema, io)?),
+        "proto-registry" => Box::new(protobuf::registered::encoder(spec, schema, io)?),
         "protobuf" => Box::new(ProtobufEncoder::new(spec, schema)?),
         other => return Err(unknown(other)),
     })
@@ -156,6 +166,17 @@ pub(crate) fn name(spec: &ConnectorSpec) -> &str {
     spec.text("format").unwrap_or("json")
 }
 
+/// Returns the names of all physical columns of a table, or none if the planner has not recorded them.
+pub(crate) fn declared_columns(spec: &ConnectorSpec) -> Vec<String> {
+    let fields = spec.text_setting(&DECLARED_FIELDS).and_then(|fields| serde_json::from_str(fields).ok());
+    let fields: serde_json::Map<_, _> = fields.unwrap_or_default();
+    fields
+        .into_iter()
+        .filter(|(name, nested)| *nested != false && name != DELETED_COLUMN)
+        .map(|(name, _)| name)
+        .collect()
+}
+
 fn unknown(format: &str) -> Error {
     Error::invalid(format!("unknown record format '{format}'"))
 }
@@ -184,8 +205,40 @@ pub(crate) trait Encode {
         Ok(())
     }
 
+    /// Sets where the encoder reports why [`Encode::ready`] has to wait.
+    fn report_to(&self, _warnings: &SourceWarnings) {}
+
+    /// Returns whether records name their schema in a registry.
+    fn has_schema_ids(&self) -> bool {
+        false
+    }
+
+    /// Returns the schema id that the sink must put into a header of each record. It is known after [`Encode::ready`].
+    fn schema_header(&self) -> Option<Arc<[u8]>> {
+        None
+    }
+
     /// Appends one record per row.
     fn encode(&mut self, rows: &RecordBatch, out: &mut Records) -> Result<()>;
+}
+
+/// Encodes one record per row. A row that becomes a tombstone may have only its key, so it is not checked against a schema.
+pub(crate) fn encode_values(
+    encoder: &mut dyn Encode,
+    rows: &RecordBatch,
+    deletes: Option<&BooleanBuffer>,
+) -> Result<Records> {
+    let mut records = Records::default();
+    let Some(deletes) = deletes.filter(|_| encoder.has_schema_ids()) else {
+        return encoder.encode(rows, &mut records).map(|()| records);
+    };
+    let live = filter_record_batch(rows, &BooleanArray::new(!deletes, None))
+        .map_err(|error| Error::internal("rows cannot be encoded").with_detail(error.to_string()))?;
+    encoder.encode(&live, &mut records)?;
+    let mut places = std::mem::take(&mut records.places).into_iter();
+    records.places =
+        deletes.iter().map(|is_deleted| if is_deleted { (0, 0) } else { places.next().unwrap_or_default() }).collect();
+    Ok(records)
 }
 
 /// A buffer of consecutive encoded records.

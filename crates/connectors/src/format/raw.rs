@@ -1,8 +1,11 @@
 //! The `raw` format, in which the bytes of a record are the value of the table's only column.
 
+use std::borrow::Cow;
+
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type};
 use arrow_schema::{DataType, SchemaRef};
+use weir_connector_kinds::formats::RAW_IGNORE_ERRORS;
 use weir_dataflow::element::RowOp;
 use weir_formats::charset::Charset;
 use weir_types::graph::ConnectorSpec;
@@ -12,17 +15,38 @@ use super::columns::Values;
 use super::rows::{Decoder, Read, Rows};
 use super::{DecodeError, Encode, Records, check_types};
 
+const REPLACED_BYTES: &str = "a record is not valid UTF-8, and is read with U+FFFD in place of the invalid bytes; if all input \
+    has another encoding, set 'raw.charset'";
+
 /// The byte encoding of strings and numbers.
 #[derive(Clone, Copy, Debug)]
 struct Bytes {
     charset: Charset,
     is_little_endian: bool,
+    /// See [`RAW_IGNORE_ERRORS`].
+    ignores_errors: bool,
 }
 
 impl Bytes {
     fn new(spec: &ConnectorSpec) -> Result<Self> {
         let charset = Charset::of(spec, "raw.charset")?;
-        Ok(Self { charset, is_little_endian: spec.text("raw.endianness") == Some("little-endian") })
+        let is_little_endian = spec.text("raw.endianness") == Some("little-endian");
+        Ok(Self { charset, is_little_endian, ignores_errors: spec.boolean(RAW_IGNORE_ERRORS, false)? })
+    }
+
+    /// Returns the characters of a record.
+    fn text<'r>(self, record: &'r [u8], rows: &mut Rows) -> Result<Cow<'r, str>, DecodeError> {
+        match self.charset.decode(record) {
+            Some(text) => Ok(text),
+            None if self.ignores_errors => {
+                rows.warn_once(REPLACED_BYTES);
+                Ok(String::from_utf8_lossy(record))
+            }
+            None => Err(DecodeError::of("the data is not valid UTF-8").with_hint(format!(
+                "To replace the invalid bytes with U+FFFD, set '{RAW_IGNORE_ERRORS}' = 'true', with which a failed job can \
+                 resume. If all input is in Latin-1 or comes from Windows, set 'raw.charset' = 'windows-1252' and read it again."
+            ))),
+        }
     }
 
     /// Returns the record's bytes in big-endian order, or `None` if it is not `N` bytes long.
@@ -76,7 +100,7 @@ fn delimiter(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Option<String>>
 pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef) -> Result<Decoder> {
     check(&schema)?;
     let raw = Raw { bytes: Bytes::new(spec)?, delimiter: delimiter(spec, &schema)? };
-    Decoder::new(spec, None, schema, Box::new(raw))
+    Decoder::new(spec, Some(RAW_IGNORE_ERRORS), schema, Box::new(raw))
 }
 
 /// Decodes records that hold one value, or several delimited strings.
@@ -88,7 +112,7 @@ struct Raw {
 impl Read for Raw {
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
         let Some(delimiter) = &self.delimiter else { return self.bytes.read(record, rows) };
-        let text = self.bytes.charset.decode(record).ok_or_else(|| DecodeError::of("the data is not valid UTF-8"))?;
+        let text = self.bytes.text(record, rows)?;
         // A trailing delimiter does not start another row.
         let text = text.strip_suffix(delimiter.as_str()).unwrap_or(&text);
         text.split(delimiter.as_str()).try_for_each(|part| {
@@ -100,9 +124,11 @@ impl Read for Raw {
 
 impl Bytes {
     fn read(self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
+        let is_text = rows.columns.all.first().is_some_and(|column| column.is_text());
+        let text = is_text.then(|| self.text(record, rows)).transpose()?;
         let Some(column) = rows.columns.all.first_mut() else { return Err(DecodeError::of("there is no column")) };
         let fits = match (&column.values, column.data_type()) {
-            (Values::Texts(..), _) => self.charset.decode(record).is_some_and(|text| column.push_text(&text)),
+            (Values::Texts(..), _) => text.is_some_and(|text| column.push_text(&text)),
             (Values::Bytes(..), _) => column.push_bytes(record),
             (_, DataType::Boolean) => matches!(record, [0 | 1]) && column.push_boolean(record == [1]),
             (_, DataType::Int8) => {
@@ -121,8 +147,9 @@ impl Bytes {
             _ => self.number(record).is_some_and(|n| column.push_float(f64::from_be_bytes(n))),
         };
         if !fits {
-            let what = if column.is_text() { "non-UTF-8 data".to_owned() } else { bytes(record.len()) };
-            return Err(column.misfit(&what).with_hint("See the options 'raw.charset' and 'raw.endianness'."));
+            let hint =
+                "The format 'raw' reads numbers in binary. If the records are text, declare the column as STRING.";
+            rows.misfits.handle(column, &bytes(record.len())).map_err(|flaw| flaw.with_hint(hint))?;
         }
         rows.end(RowOp::Insert)
     }
@@ -258,11 +285,18 @@ mod tests {
                 .starts_with("column x: a record of 3 bytes is not a valid INT")
         );
         assert!(read(DataType::Boolean, &[2]).unwrap_err().starts_with("column x: the byte is not a valid BOOLEAN"));
-        assert!(
-            read(DataType::Utf8, &[0xff]).unwrap_err().starts_with("column x: non-UTF-8 data is not a valid STRING")
-        );
+        assert!(read(DataType::Utf8, &[0xff]).unwrap_err().starts_with("the data is not valid UTF-8"));
         assert_eq!(read(DataType::Utf8, b""), Ok(1));
         let two = vec![Field::new("x", DataType::Utf8, true), Field::new("y", DataType::Utf8, true)];
         assert!(decoder(&options(&[]), Arc::new(Schema::new(two))).is_err());
+    }
+
+    #[test]
+    fn invalid_bytes_are_replaced_with_a_warning_if_errors_are_ignored() {
+        let schema = Arc::new(Schema::new(vec![Field::new("x", DataType::Utf8, true)]));
+        let mut decoder = decoder(&options(&[(RAW_IGNORE_ERRORS, "true")]), schema).unwrap();
+        let read = decoder.decode(&[&b"caf\xe9"[..], "café".as_bytes()], |_| String::new()).unwrap();
+        assert_eq!(Vec::from_iter(read.rows["x"].as_string::<i32>().iter().flatten()), ["caf\u{fffd}", "café"]);
+        assert_eq!(Vec::from_iter(read.warnings.iter().map(|warning| warning.message)), [REPLACED_BYTES]);
     }
 }

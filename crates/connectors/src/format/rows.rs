@@ -31,16 +31,29 @@ pub(crate) trait Read: Send {
         false
     }
 
+    /// Returns whether records name their schema in a registry, in which case [`SchemaHeaders`] matter.
+    fn has_schema_ids(&self) -> bool {
+        false
+    }
+
     /// Fetches anything needed to decode these records, such as their schemas. This may take a long time.
-    async fn prepare(&mut self, _records: &[&[u8]]) -> Result<()> {
+    async fn prepare(&mut self, _records: &[&[u8]], _headers: SchemaHeaders<'_>) -> Result<()> {
         Ok(())
     }
+
+    /// Sets where the format reports why [`Read::prepare`] has to wait.
+    fn report_to(&self, _warnings: &SourceWarnings) {}
 
     /// Decodes a record and appends its rows.
     ///
     /// # Errors
     /// If the record is malformed. The caller then discards the values that were already appended.
     fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError>;
+
+    /// Like `read`, for a record whose schema id may be in a header.
+    fn read_with_header(&mut self, _header: Option<&[u8]>, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
+        self.read(record, rows)
+    }
 
     /// Like `read`, for a record that is known to be valid UTF-8.
     fn read_text(&mut self, record: &str, rows: &mut Rows) -> Result<(), DecodeError> {
@@ -49,6 +62,16 @@ pub(crate) trait Read: Send {
 
     /// Sets the column of each field, for a format whose fields have no names. An empty list restores the default order.
     fn set_field_order(&mut self, _columns: Vec<usize>) {}
+}
+
+/// The header that has the schema id of each record. The list is empty if no record has one.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SchemaHeaders<'a>(pub(crate) &'a [Option<&'a [u8]>]);
+
+impl<'a> SchemaHeaders<'a> {
+    pub(super) fn of(self, record: usize) -> Option<&'a [u8]> {
+        self.0.get(record).copied().flatten()
+    }
 }
 
 /// The rows decoded so far for the current batch.
@@ -72,9 +95,20 @@ pub(crate) struct Rows {
     pub(super) warnings: Vec<&'static str>,
     /// The messages that [`Rows::warn_once`] has received.
     raised: Vec<&'static str>,
+    /// The number of columns that the table declares for the records, if it is known. The query may read fewer.
+    declared_columns: usize,
 }
 
 impl Rows {
+    /// Checks that the table has only one column for a record that is a single value.
+    pub(super) fn check_single_column(&self) -> Result<(), DecodeError> {
+        if self.declared_columns.max(self.columns.all.len()) <= 1 {
+            return Ok(());
+        }
+        Err(DecodeError::of("the record is a single value, but there are several columns for it")
+            .with_hint("Declare exactly one column for a key or value whose schema is not a record or an object."))
+    }
+
     /// Raises a warning about the current record, unless an earlier record has raised it.
     #[cold]
     pub(super) fn warn_once(&mut self, message: &'static str) {
@@ -331,6 +365,12 @@ impl Decoder {
         Self::with_envelope(spec, ignore_option, schema, format, |_| false)
     }
 
+    /// Sets the number of columns that the table declares for the records, including those that the query does not read.
+    pub(crate) fn with_declared_columns(mut self, columns: usize) -> Self {
+        self.rows.declared_columns = columns;
+        self
+    }
+
     /// See [`super::strict::enable`].
     pub(super) fn make_strict(&mut self, declared: &serde_json::Value) {
         super::strict::enable(&mut self.rows.columns, declared);
@@ -373,6 +413,7 @@ impl Decoder {
             misfits,
             warnings: Vec::new(),
             raised: Vec::new(),
+            declared_columns: 0,
         };
         Ok(Self {
             schema,
@@ -414,7 +455,22 @@ impl Decoder {
     /// # Errors
     /// If fetching fails permanently.
     pub(crate) async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
-        self.format.prepare(records).await
+        self.prepare_with(records, SchemaHeaders::default()).await
+    }
+
+    /// Like [`Decoder::prepare`], for records that have headers.
+    pub(crate) async fn prepare_with(&mut self, records: &[&[u8]], headers: SchemaHeaders<'_>) -> Result<()> {
+        self.format.prepare(records, headers).await
+    }
+
+    /// See [`Read::report_to`].
+    pub(crate) fn report_to(&self, warnings: &SourceWarnings) {
+        self.format.report_to(warnings);
+    }
+
+    /// See [`Read::has_schema_ids`].
+    pub(crate) fn has_schema_ids(&self) -> bool {
+        self.format.has_schema_ids()
     }
 
     /// Decodes a batch of records. `place` describes the location of the record with a given index.
@@ -422,7 +478,23 @@ impl Decoder {
     /// # Errors
     /// `MALFORMED_RECORD` with the location of the first malformed record, unless such records are skipped.
     pub(crate) fn decode(&mut self, records: &[&[u8]], place: impl Fn(usize) -> String) -> Result<Decoded> {
-        self.append(records.iter().copied(), place)?;
+        self.decode_with(records, SchemaHeaders::default(), place)
+    }
+
+    /// Like [`Decoder::decode`], for records that have headers.
+    pub(crate) fn decode_with(
+        &mut self,
+        records: &[&[u8]],
+        headers: SchemaHeaders<'_>,
+        place: impl Fn(usize) -> String,
+    ) -> Result<Decoded> {
+        if headers.0.is_empty() {
+            self.append(records.iter().copied(), place)?;
+        } else {
+            self.append_by(records.iter().copied(), place, |format, index, record, rows| {
+                format.read_with_header(headers.of(index), record, rows)
+            })?;
+        }
         let mut decoded = self.finish()?;
         if let Some(absent) = &mut self.absent_columns {
             decoded.bad_records.absent_columns = absent.observe(records, &decoded.rows);
@@ -439,7 +511,7 @@ impl Decoder {
         records: impl Iterator<Item = &'r [u8]>,
         place: impl Fn(usize) -> String,
     ) -> Result<()> {
-        self.append_by(records, place, |format, record, rows| format.read(record, rows))
+        self.append_by(records, place, |format, _, record, rows| format.read(record, rows))
     }
 
     /// Like [`Decoder::append`], for strings. This lets the caller validate UTF-8 in bulk, which is cheaper.
@@ -451,20 +523,20 @@ impl Decoder {
         records: impl Iterator<Item = &'r str>,
         place: impl Fn(usize) -> String,
     ) -> Result<()> {
-        self.append_by(records, place, |format, record, rows| format.read_text(record, rows))
+        self.append_by(records, place, |format, _, record, rows| format.read_text(record, rows))
     }
 
     fn append_by<R: AsRef<[u8]> + Copy>(
         &mut self,
         records: impl Iterator<Item = R>,
         place: impl Fn(usize) -> String,
-        read: impl Fn(&mut dyn Read, R, &mut Rows) -> Result<(), DecodeError>,
+        read: impl Fn(&mut dyn Read, usize, R, &mut Rows) -> Result<(), DecodeError>,
     ) -> Result<()> {
         for (index, record) in records.enumerate() {
             let before = self.rows.len();
             (self.rows.begun, self.rows.lost, self.rows.misfits.found) = (before, 0, false);
             self.rows.misfits.found_placeholder = false;
-            match read(self.format.as_mut(), record, &mut self.rows) {
+            match read(self.format.as_mut(), index, record, &mut self.rows) {
                 Ok(()) if !self.rows.misfits.found && self.rows.lost == 0 && self.rows.diverted.is_empty() => {}
                 Ok(()) => self.count_partly_read(record.as_ref(), &place(index)),
                 Err(flaw) if self.rows.diverts && !flaw.0.is_of_table => {

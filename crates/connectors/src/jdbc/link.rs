@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
-use weir_connector_kinds::jdbc::{RETRY_TIMEOUT, STATEMENT_TIMEOUT};
+use weir_connector_kinds::jdbc::{LOCK_TIMEOUT, RETRY_TIMEOUT, STATEMENT_TIMEOUT};
 use weir_database_client::{ConnectionSettings, Session, TableDescription};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_dataflow::write_lease::WriteLease;
@@ -112,6 +112,7 @@ pub(super) struct Link {
     retries: u64,
     reconnect_timeout: Duration,
     statement_timeout: Option<Duration>,
+    lock_timeout: Option<Duration>,
     /// Receives the errors that are retried.
     warnings: SourceWarnings,
 }
@@ -128,6 +129,7 @@ impl Link {
             retries,
             reconnect_timeout: duration(RETRY_TIMEOUT)?,
             statement_timeout: Some(duration(STATEMENT_TIMEOUT)?),
+            lock_timeout: table.text(LOCK_TIMEOUT).map(|_| duration(LOCK_TIMEOUT)).transpose()?,
             warnings,
         })
     }
@@ -185,7 +187,7 @@ impl Link {
         let started = Instant::now();
         let mut backoff = Backoff::default();
         loop {
-            match connect(&self.settings, self.statement_timeout).await {
+            match connect(&self.settings, self.statement_timeout, self.lock_timeout).await {
                 Ok(session) => {
                     self.warnings.clear(&self.name);
                     return Ok(session);
@@ -218,10 +220,17 @@ impl Drop for Link {
     }
 }
 
-async fn connect(settings: &ConnectionSettings, statement_timeout: Option<Duration>) -> Result<Session> {
+async fn connect(
+    settings: &ConnectionSettings,
+    statement_timeout: Option<Duration>,
+    lock_timeout: Option<Duration>,
+) -> Result<Session> {
     let mut session = Session::connect(settings).await?;
     if let Some(limit) = statement_timeout {
         timeout(settings.connect_timeout, session.limit_statements(limit)).await.map_err(|_| no_response())??;
+    }
+    if let Some(limit) = lock_timeout {
+        timeout(settings.connect_timeout, session.limit_lock_waits(limit)).await.map_err(|_| no_response())??;
     }
     Ok(session)
 }

@@ -3,16 +3,13 @@
 //! The distinct keys of a batch that are not cached are queried together on the I/O runtime. The database may return more
 //! rows than match, for example under a case-insensitive collation, so each row is assigned to its key by exact equality.
 
-use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use arrow::array::{Array, ArrayRef, RecordBatch, UInt32Array};
-use arrow::compute::{cast, take};
-use arrow::row::{OwnedRow, RowConverter, Rows, SortField};
+use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
+use arrow::compute::take;
 use async_trait::async_trait;
 use futures::TryStreamExt;
 use futures::future::LocalBoxFuture;
@@ -20,20 +17,17 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::OnceCell;
 use tokio_util::task::AbortOnDropHandle;
+use weir_connector_kinds::jdbc::LOOKUP_RETRIES;
 use weir_connector_kinds::jdbc::pushdown::{Predicate, Pushdown};
-use weir_connector_kinds::jdbc::{CacheOptions, LOOKUP_RETRIES};
 use weir_database_client::{RowDecoder, Session, TableDescription, constants, where_condition};
 use weir_dataflow::lookup::{LookupClient, LookupContext};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_types::graph::SourceSpec;
 use weir_types::{Code, Error, Result};
 
-use super::cache::LookupCache;
 use super::link::{Link, RETRIES_DEFAULT, Request};
 use super::{KEYS_PER_STATEMENT, internal, select};
-
-/// The maximum size of the rows that are fetched for one batch.
-const FETCHED_BYTES_MAX: usize = 128 << 20;
+use crate::lookup::matcher::{FETCHED_BYTES_MAX, Matcher};
 
 /// The duration of a query after which `weir job show` reports it.
 const SLOW_QUERY: Duration = Duration::from_secs(3);
@@ -53,15 +47,6 @@ struct Database {
     warnings: SourceWarnings,
 }
 
-/// Assigns fetched rows to their keys.
-struct Matcher {
-    /// For each queried key, its index among the join's keys and its scanned column.
-    keys: Vec<(usize, usize)>,
-    key_format: RowConverter,
-    row_format: RowConverter,
-    cache: Option<RefCell<LookupCache>>,
-}
-
 impl JdbcLookup {
     pub(super) fn new(context: LookupContext) -> Result<Self> {
         let scan = context.spec.table;
@@ -74,13 +59,7 @@ impl JdbcLookup {
         if keys.is_empty() || keys.iter().any(|(key, _)| *key >= context.spec.keys.len()) {
             return Err(internal("the plan has no lookup key"));
         }
-        let field = |column: usize| SortField::new(schema.field(column).data_type().clone());
-        let matcher = Matcher {
-            key_format: RowConverter::new(keys.iter().map(|(_, column)| field(*column)).collect()).map_err(internal)?,
-            row_format: RowConverter::new((0..schema.fields().len()).map(field).collect()).map_err(internal)?,
-            cache: CacheOptions::of(&scan.connector)?.map(LookupCache::new).map(RefCell::new),
-            keys,
-        };
+        let matcher = Matcher::new(&scan, keys)?;
         let database = Database { scan, table: OnceCell::new(), links: Mutex::default(), warnings: context.warnings };
         Ok(Self { io: context.io, database: Arc::new(database), matcher: Rc::new(matcher) })
     }
@@ -115,17 +94,11 @@ impl JdbcLookup {
 impl LookupClient for JdbcLookup {
     fn fetch(&mut self, keys: &[ArrayRef]) -> Result<LocalBoxFuture<'static, Result<RecordBatch>>> {
         let matcher = Rc::clone(&self.matcher);
-        let schema = Arc::clone(&self.database.scan.scan_schema);
-        // A key that does not fit the column's type becomes NULL, which matches nothing.
-        let columns = matcher.keys.iter().map(|(key, column)| cast(&keys[*key], schema.field(*column).data_type()));
-        let columns = columns.collect::<Result<Vec<_>, _>>().map_err(internal)?;
-        let keys = matcher.key_format.convert_columns(&columns).map_err(internal)?;
-        let now = Instant::now();
-        let mut found = Vec::new();
-        let missing = matcher.search_cache(&keys, &columns, now, &mut found);
+        let mut search = matcher.search(keys)?;
+        let missing = std::mem::take(&mut search.missing);
         let conditions = missing
             .chunks(KEYS_PER_STATEMENT)
-            .map(|rows| self.condition(&columns, rows))
+            .map(|rows| self.condition(&search.columns, rows))
             .collect::<Result<Vec<_>>>()?;
         let queries = (!missing.is_empty())
             .then(|| AbortOnDropHandle::new(self.io.spawn(Arc::clone(&self.database).query(conditions))));
@@ -134,66 +107,15 @@ impl LookupClient for JdbcLookup {
                 for (fetched, requested) in
                     queries.await.map_err(internal)??.iter().zip(missing.chunks(KEYS_PER_STATEMENT))
                 {
-                    matcher.assign(fetched, &keys, requested, now, &mut found)?;
+                    matcher.assign(&mut search, fetched, requested, |_| true)?;
                 }
             }
-            let columns = matcher.row_format.convert_rows(found.iter().flat_map(|rows| rows.iter().map(OwnedRow::row)));
-            RecordBatch::try_new(schema, columns.map_err(internal)?).map_err(internal)
+            matcher.finish(&search)
         }))
     }
 
     fn memory_bytes(&self) -> u64 {
-        self.matcher.cache.as_ref().map_or(0, |cache| cache.borrow().bytes())
-    }
-}
-
-impl Matcher {
-    /// Adds the cached rows of each distinct key to `found`, and returns one index for each of the other keys.
-    fn search_cache(
-        &self,
-        keys: &Rows,
-        columns: &[ArrayRef],
-        now: Instant,
-        found: &mut Vec<Rc<[OwnedRow]>>,
-    ) -> Vec<u32> {
-        let nulls: Vec<_> = columns.iter().filter_map(|column| column.nulls()).collect();
-        let mut seen = HashSet::new();
-        let mut missing = Vec::new();
-        for (row, key) in keys.iter().enumerate() {
-            if nulls.iter().all(|nulls| nulls.is_valid(row)) && seen.insert(key.data()) {
-                match self.cache.as_ref().and_then(|cache| cache.borrow_mut().get(key.data(), now)) {
-                    Some(rows) => found.push(rows),
-                    None => missing.push(row as u32),
-                }
-            }
-        }
-        missing
-    }
-
-    /// Adds the fetched rows of the `requested` keys to `found` and to the cache.
-    fn assign(
-        &self,
-        fetched: &RecordBatch,
-        keys: &Rows,
-        requested: &[u32],
-        now: Instant,
-        found: &mut Vec<Rc<[OwnedRow]>>,
-    ) -> Result<()> {
-        let key_columns: Vec<_> = self.keys.iter().map(|(_, column)| Arc::clone(fetched.column(*column))).collect();
-        let fetched_keys = self.key_format.convert_columns(&key_columns).map_err(internal)?;
-        let fetched_rows = self.row_format.convert_columns(fetched.columns()).map_err(internal)?;
-        let mut by_key: HashMap<&[u8], Vec<OwnedRow>> = HashMap::new();
-        for (key, row) in fetched_keys.iter().zip(&fetched_rows) {
-            by_key.entry(key.data()).or_default().push(row.owned());
-        }
-        for key in requested.iter().map(|row| keys.row(*row as usize).data()) {
-            let rows: Rc<[OwnedRow]> = by_key.remove(key).unwrap_or_default().into();
-            if let Some(cache) = &self.cache {
-                cache.borrow_mut().put(key, Rc::clone(&rows), now);
-            }
-            found.push(rows);
-        }
-        Ok(())
+        self.matcher.memory_bytes()
     }
 }
 

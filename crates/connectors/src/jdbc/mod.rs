@@ -1,7 +1,6 @@
 //! The `jdbc` connector, which scans, looks up and writes tables of PostgreSQL, MySQL and MariaDB.
 
 mod bisection;
-mod cache;
 mod changes;
 mod column_types;
 mod commit_rejections;

@@ -135,4 +135,8 @@ impl Source for JdbcSource {
     fn warnings(&self) -> Option<&SourceWarnings> {
         Some(&self.warnings)
     }
+
+    fn awaits_splits(&self) -> bool {
+        false
+    }
 }

@@ -6,6 +6,7 @@ mod latest_records;
 mod metadata;
 mod partition_count;
 mod rows;
+mod schema_ids;
 mod silence;
 mod sink;
 mod source;

@@ -13,7 +13,9 @@ use arrow::compute::{filter_record_batch, interleave_record_batch, take_record_b
 use arrow_schema::{ArrowError, Field, Schema, SchemaRef};
 use metrics::counter;
 use tokio::runtime::Handle;
-use weir_connector_kinds::kafka::{KEY_FORMAT, KEY_PREFIX, is_without_key, key_columns, of_format};
+use weir_connector_kinds::kafka::{
+    KEY_FORMAT, KEY_PREFIX, KEY_SCHEMA_ID, VALUE_SCHEMA_ID, is_without_key, key_columns, of_format_with_subject,
+};
 use weir_dataflow::dead_letters::{DeadLetter, LogRecord};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_kafka_client::{Batch, Record};
@@ -26,7 +28,7 @@ use weir_types::{Code, Error, Result};
 use super::metadata;
 use crate::format;
 use crate::format::layout::Layout;
-use crate::format::rows::Decoder;
+use crate::format::rows::{Decoder, SchemaHeaders};
 use crate::former_decoding::RecordDecoders;
 
 /// A record, with the batch that it came in.
@@ -124,13 +126,17 @@ impl Rows {
         }
         let needs_keys = has_deletes || columns.iter().any(|column| column.in_value.is_none());
         let key_schema = Arc::new(Schema::new(of_keys.into_iter().flatten().collect::<Vec<_>>()));
-        let mut of_key_format = of_format(connector, true);
+        let mut of_key_format = of_format_with_subject(connector, true);
         of_key_format.options.extend(connector.text(ERROR_MODE).map(|mode| (ERROR_MODE.to_owned(), mode.to_owned())));
-        let keys = || format::decoder(&of_key_format, key_schema, io);
+        let keys =
+            || Ok::<_, Error>(format::decoder(&of_key_format, key_schema, io)?.with_declared_columns(names.len()));
+        let mut value_names = format::declared_columns(connector);
+        value_names.retain(|name| !(is_without_key(connector) && names.contains(name)));
+        let values = format::decoder(&of_format_with_subject(connector, false), Arc::new(Schema::new(of_values)), io)?;
         Ok(Self {
             table: spec.table.clone(),
             warnings: SourceWarnings::default(),
-            values: format::decoder(&of_format(connector, false), Arc::new(Schema::new(of_values)), io)?,
+            values: values.with_declared_columns(value_names.len()),
             keys: needs_keys.then(keys).transpose()?,
             layout,
             columns,
@@ -156,10 +162,13 @@ impl Rows {
         let all = 0..items.len() as u32;
         let live: Option<Vec<u32>> = (values.len() < items.len()).then(|| all.clone().filter(is_live).collect());
         let live = live.as_deref();
-        self.values.prepare(&values).await?;
+        let with_values = items.iter().filter(|item| item.record.value.is_some());
+        let headers = schema_headers(&self.values, with_values, VALUE_SCHEMA_ID);
+        self.keys.iter().chain([&self.values]).for_each(|decoder| decoder.report_to(&self.warnings));
+        self.values.prepare_with(&values, SchemaHeaders(&headers)).await?;
         let record_of = |index: u32| live.map_or(index, |live| live[index as usize]);
         let item = |index: usize| &items[record_of(index as u32) as usize];
-        let decoded = self.values.decode(&values, |index| item(index).place())?;
+        let decoded = self.values.decode_with(&values, SchemaHeaders(&headers), |index| item(index).place())?;
         decoded.count_losses(&self.table, &self.warnings);
         let letters = decoded.bad_records.letters.into_iter();
         self.dead_letters =
@@ -263,8 +272,10 @@ impl Rows {
         let with_keys: Vec<u32> =
             indexes.into_iter().filter(|index| items[*index as usize].record.key.is_some()).collect();
         let item = |key: usize| &items[with_keys[key] as usize];
-        decoder.prepare(&keys).await?;
-        let mut decoded = decoder.decode(&keys, |index| format!("the key of {}", item(index).place()))?;
+        let headers = schema_headers(decoder, (0..keys.len()).map(item), KEY_SCHEMA_ID);
+        decoder.prepare_with(&keys, SchemaHeaders(&headers)).await?;
+        let mut decoded = decoder
+            .decode_with(&keys, SchemaHeaders(&headers), |index| format!("the key of {}", item(index).place()))?;
         for (key, letter) in std::mem::take(&mut decoded.bad_records.letters) {
             self.dead_letters.insert(with_keys[key as usize], item(key as usize).dead_letter(letter));
         }
@@ -289,6 +300,18 @@ impl Rows {
         RecordBatch::try_new_with_options(nullable(&self.layout.physical), columns, &options)
             .map_err(|error| unfit(&error))
     }
+}
+
+/// Returns the last header `name` of each record, or an empty list if the format has no use for it.
+fn schema_headers<'i, 'r: 'i>(
+    decoder: &Decoder,
+    items: impl Iterator<Item = &'i Item<'r>>,
+    name: &str,
+) -> Vec<Option<&'r [u8]>> {
+    if !decoder.has_schema_ids() {
+        return Vec::new();
+    }
+    items.map(|item| item.record.headers.filter(|(known, _)| *known == name).last()?.1).collect()
 }
 
 /// Removes the rows that `kept` does not select, with their record indexes and change kinds.

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use weir_connector_kinds::kafka::positions::Topics;
 use weir_connector_kinds::kafka::transactions::family;
 use weir_connector_kinds::kafka::{
-    KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key, key_columns, of_format,
+    KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key, key_columns, of_format_with_subject,
 };
 use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
@@ -27,17 +27,18 @@ use weir_dataflow::sink::{Prepared, Sink, SinkContext};
 use weir_kafka_client::{Client, NewRecord, Producer, RejectedRecord, partition_of};
 use weir_types::connector::KEY_FIELDS;
 use weir_types::debloat::DebloatTarget;
-use weir_types::graph::ConnectorSpec;
 use weir_types::ids::BarrierId;
 use weir_types::output::{END_OF_INPUT, EXACTLY_ONCE};
 use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
 use super::broker_retry;
+use super::schema_ids::SchemaIds;
 use super::transactions::Transactions;
 use super::upsert_buffer::UpsertBuffer;
 use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::{self, Encode, Records, json_lines};
+use crate::unfit_rows::UnfitRows;
 use crate::writer::{Leased, Output, Writer};
 
 /// The number of records that are passed to the producer at once.
@@ -57,6 +58,7 @@ pub(super) struct KafkaSink {
     topic: Option<usize>,
     time: Option<usize>,
     headers: Option<usize>,
+    unfit_rows: UnfitRows,
     writer: Writer<Piece>,
 }
 
@@ -78,6 +80,7 @@ struct Piece {
     topics: Option<StringArray>,
     times: Option<ArrayRef>,
     headers: Option<MapArray>,
+    schema_ids: SchemaIds,
     /// Marks the rows that are written as tombstones.
     deletes: Option<BooleanBuffer>,
 }
@@ -117,15 +120,15 @@ impl KafkaSink {
             rejections: context.rejections.clone(),
         };
         let placed_by = if written.says_changes() && keys.is_empty() { spec.primary_key.clone() } else { Vec::new() };
+        let encoder = format::encoder(&of_format_with_subject(connector, false), &value_schema, &context.io)?;
+        encoder.report_to(&context.warnings);
+        let upsert_key = (written == ChangeEncoding::Upserts).then(|| keys.clone());
         Ok(Self {
             table: spec.table.clone(),
             written,
-            encoder: format::encoder(
-                &with_subject(&of_format(connector, false), &output.to.topics, "value"),
-                &value_schema,
-                &context.io,
-            )?,
-            keys: (!keys.is_empty()).then(|| Keys::new(context, keys, &output.to.topics)).transpose()?,
+            encoder,
+            unfit_rows: UnfitRows { rejections: context.rejections.clone(), upsert_key },
+            keys: (!keys.is_empty()).then(|| Keys::new(context, keys)).transpose()?,
             values,
             placed_by,
             topic: metadata("topic").filter(|_| output.to.topics.only().is_none()),
@@ -146,8 +149,7 @@ impl KafkaSink {
         };
         let rows = &batch.rows;
         let values = self.written.rows(&self.table, &batch, rows.project(&self.values).map_err(failed)?)?;
-        let mut records = Records::default();
-        self.encoder.encode(&values, &mut records)?;
+        let records = format::encode_values(self.encoder.as_mut(), &values, deletes.as_ref())?;
         let cast = |column: usize, to: &DataType| arrow::compute::cast(rows.column(column), to).map_err(failed);
         let places = match self.placed_by.as_slice() {
             [] => None,
@@ -164,6 +166,7 @@ impl KafkaSink {
                 .transpose()?,
             times: self.time.map(|column| cast(column, &time)).transpose()?,
             headers: self.headers.map(|headers| rows.column(headers).as_map().clone()),
+            schema_ids: SchemaIds::of(self.keys.as_ref().map(|keys| keys.encoder.as_ref()), self.encoder.as_ref()),
             deletes,
         })
     }
@@ -191,24 +194,12 @@ fn key_places(context: &SinkContext) -> Result<Vec<usize>> {
     key_columns(connector).iter().map(place).collect()
 }
 
-/// Defaults the schema registry subject to `<topic>-key` or `<topic>-value`.
-fn with_subject(format: &ConnectorSpec, topics: &Topics, of: &str) -> ConnectorSpec {
-    let mut format = format.clone();
-    if let (Some(name), Some(topic)) =
-        (format.text("format").filter(|name| name.ends_with("-confluent")), topics.only())
-    {
-        let subject = format!("{name}.subject");
-        format.options.entry(subject).or_insert_with(|| format!("{topic}-{of}"));
-    }
-    format
-}
-
 fn failed(error: impl std::fmt::Display) -> Error {
     Error::internal("rows cannot be encoded").with_detail(error.to_string())
 }
 
 impl Keys {
-    fn new(context: &SinkContext, columns: Vec<usize>, topics: &Topics) -> Result<Self> {
+    fn new(context: &SinkContext, columns: Vec<usize>) -> Result<Self> {
         let connector = &context.spec.connector;
         let prefix = connector.text(KEY_PREFIX).unwrap_or_default();
         let field = |column: &usize| {
@@ -217,9 +208,11 @@ impl Keys {
             field.with_name(name)
         };
         let schema = Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<Field>>()));
-        let format = with_subject(&of_format(connector, true), topics, "key");
+        let format = of_format_with_subject(connector, true);
         let is_raw = format.text("format") == Some("raw");
-        Ok(Self { encoder: format::encoder(&format, &schema, &context.io)?, columns, schema, is_raw })
+        let encoder = format::encoder(&format, &schema, &context.io)?;
+        encoder.report_to(&context.warnings);
+        Ok(Self { columns, schema, encoder, is_raw })
     }
 
     fn of(&mut self, rows: &RecordBatch) -> Result<Vec<Option<Vec<u8>>>> {
@@ -235,7 +228,7 @@ impl Keys {
 #[async_trait(?Send)]
 impl Sink for KafkaSink {
     fn write(&mut self, batch: &Batch) -> Result<()> {
-        let piece = self.piece(batch)?;
+        let Some(piece) = self.unfit_rows.clone().encode(batch, |rows| self.piece(rows))? else { return Ok(()) };
         let keys = piece.keys.iter().flatten().flatten().map(Vec::len).sum::<usize>();
         let bytes = piece.values.bytes.len() + keys;
         self.writer.write(piece, bytes)
@@ -333,23 +326,28 @@ impl Sender {
     async fn send(&mut self, producer: &mut Producer, piece: &Piece) -> Result<()> {
         let times = piece.times.as_ref().map(|times| times.as_primitive::<TimestampMillisecondType>());
         let mut known = BTreeSet::new();
+        let is_deleted = |row: usize| piece.deletes.as_ref().is_some_and(|deletes| deletes.value(row));
+        let with_ids = |headers, is_deleted| piece.schema_ids.complete(headers, is_deleted);
         let headers: Vec<_> = match &piece.headers {
-            Some(headers) => (0..headers.len()).map(|row| headers_of(headers, row)).collect(),
+            Some(headers) => {
+                (0..headers.len()).map(|row| with_ids(headers_of(headers, row), is_deleted(row))).collect()
+            }
             None => Vec::new(),
         };
+        let only_ids = [false, true].map(|is_deleted| with_ids(Vec::new(), is_deleted));
         let mut letters = Vec::new();
         let mut run = Vec::with_capacity(piece.values.iter().len().min(RUN_RECORDS));
         for (row, value) in piece.values.iter().enumerate() {
             let topic = self.to.topic(piece, row, &mut known)?;
             let place = piece.places.as_ref().and_then(|places| places[row].as_deref());
-            let is_deleted = piece.deletes.as_ref().is_some_and(|deletes| deletes.value(row));
+            let is_deleted = is_deleted(row);
             let record = NewRecord {
                 topic,
                 partition: self.to.partition(producer, topic, place).await?,
                 timestamp: times.filter(|times| times.is_valid(row)).map(|times| times.value(row)),
                 key: piece.keys.as_ref().and_then(|keys| keys[row].as_deref()),
                 value: (!is_deleted).then_some(value),
-                headers: headers.get(row).map(Vec::as_slice).unwrap_or_default(),
+                headers: headers.get(row).unwrap_or(&only_ids[usize::from(is_deleted)]),
             };
             if self.rejections.is_some()
                 && let Err(error) = producer.check_size(&record)

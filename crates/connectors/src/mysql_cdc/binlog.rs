@@ -276,8 +276,9 @@ impl BinlogReader {
         for capture in self.captures_of(&name) {
             let schema = self.schema(capture, &name).await;
             let fingerprint = &self.captures[capture].table.position.table_ids;
+            let added = self.captures[capture].added_columns();
             let known = self.histories[capture].columns(&name);
-            let format = schema.and_then(|schema| RowFormat::new(schema, known, fingerprint, input));
+            let format = schema.and_then(|schema| RowFormat::new(schema, known, fingerprint, added, input));
             if known.is_none()
                 && let Some(columns) = format.as_ref().ok().and_then(RowFormat::column_names)
             {
@@ -414,11 +415,15 @@ impl BinlogReader {
                     "{statement} has replaced rows of {table} without logging them"
                 ))));
             }
+            Effect::SwapsCopy if !source.added_columns().is_empty() => {
+                return Err(out_of_sync(unreadable(format!("an online schema change has added columns to {table}"))));
+            }
             Effect::SwapsCopy if options.boolean(ONLINE_SCHEMA_CHANGES, true)? => {
                 // These tools copy with INSERT IGNORE, which drops duplicates and truncates values.
                 if options.text(ONLINE_SCHEMA_CHANGES).is_none() {
                     self.output.push(LogEvent::Unlogged(capture, UnloggedChange::CopySwapped));
                 }
+                self.output.push(LogEvent::Described(capture));
                 false
             }
             Effect::SwapsCopy => {
@@ -431,9 +436,11 @@ impl BinlogReader {
                 return Err(unreadable(format!("a change of {table} was logged as a statement"))
                     .with_hint(format!("Set binlog_format = ROW for the server and all sessions. {RESYNC_HINT}")));
             }
-            Effect::NamesColumn(name) => {
+            Effect::AddsEmptyColumn(name) if source.added_columns().contains(name) => false,
+            Effect::NamesColumn(name) | Effect::AddsEmptyColumn(name) => {
                 let schema = self.schema(capture, table).await?;
-                if schema.columns.iter().any(|column| schema.column_names[column.ordinal] == *name) {
+                let is_read = schema.columns.iter().any(|column| schema.column_names[column.ordinal] == *name);
+                if is_read || source.is_unplanned(name) {
                     return Err(out_of_sync(unreadable(format!(
                         "column {name} of {table} was added, dropped or renamed"
                     ))));

@@ -20,6 +20,7 @@ mod table_map;
 mod tests;
 mod values;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,6 +33,7 @@ use weir_connector_control::mysql_cdc::server::{BinlogPosition, Connection};
 use weir_connector_control::mysql_cdc::table::TableSchema;
 use weir_connector_kinds::cdc::{LogPosition, RESYNC_HINT, TablePosition};
 use weir_connector_kinds::mysql_cdc::TableFilter;
+use weir_connector_kinds::replication::PlannedTypes;
 use weir_database_client::{ConnectionSettings, Dialect, TableName};
 use weir_dataflow::source::{Source, SourceContext};
 use weir_types::{Code, Error, Result};
@@ -66,11 +68,25 @@ fn unreadable(message: impl Into<String>) -> Error {
 struct Capture {
     table: CapturedTable,
     filter: TableFilter,
+    /// The plan of a replicated table, with the names of its columns in lower case.
+    planned: Option<Arc<PlannedTypes>>,
 }
 
 impl Capture {
     fn at(&self, position: TablePosition) -> Arc<Self> {
-        Arc::new(Self { table: CapturedTable { position, ..self.table.clone() }, filter: self.filter.clone() })
+        let table = CapturedTable { position, ..self.table.clone() };
+        Arc::new(Self { table, filter: self.filter.clone(), planned: self.planned.clone() })
+    }
+
+    /// Returns the columns that the job has gained without a copy, on the assumption that they were added with NULL.
+    fn added_columns(&self) -> &BTreeSet<String> {
+        static NONE: BTreeSet<String> = BTreeSet::new();
+        self.planned.as_ref().map_or(&NONE, |planned| &planned.history.added)
+    }
+
+    /// Returns whether the table must halt before a statement that names this column, so that the next plan can examine it.
+    fn is_unplanned(&self, column: &str) -> bool {
+        self.planned.as_ref().is_some_and(|it| it.is_unplanned(column) && !it.history.unused_names.contains(column))
     }
 
     /// Describes one of the tables, and checks that its values still have the meaning that they had at the job's creation.
@@ -81,6 +97,14 @@ impl Capture {
             None => Ok(Arc::new(schema)),
         }
     }
+}
+
+fn in_lower_case(mut planned: PlannedTypes) -> PlannedTypes {
+    planned.columns = planned.columns.into_iter().map(|(name, type_name)| (name.to_lowercase(), type_name)).collect();
+    for names in planned.omitted.iter_mut().chain([&mut planned.history.added, &mut planned.history.unused_names]) {
+        *names = names.iter().map(|name| name.to_lowercase()).collect();
+    }
+    planned
 }
 
 struct MySql {
@@ -106,7 +130,8 @@ impl Database for MySql {
         let read_offset = tables.iter().map(|table| table.position.log.offset).min().unwrap_or(0);
         let mut captures = Vec::new();
         for table in tables {
-            captures.push(Arc::new(Capture { filter: TableFilter::of(&table.spec.connector)?, table }));
+            let planned = PlannedTypes::watched(&table.spec.connector).map(|planned| Arc::new(in_lower_case(planned)));
+            captures.push(Arc::new(Capture { filter: TableFilter::of(&table.spec.connector)?, planned, table }));
         }
         Ok(Self { settings, captures, connection: Mutex::new(connection), read_offset: Arc::new(read_offset.into()) })
     }

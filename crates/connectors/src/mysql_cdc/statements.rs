@@ -24,6 +24,9 @@ const NOT_COLUMNS: [&str; 14] = [
     "VECTOR KEY",
 ];
 
+/// The words that begin a clause of `ALTER TABLE` that changes the definition of a column.
+const REDEFINING: [&str; 3] = ["ALTER", "MODIFY", "CHANGE"];
+
 /// The effect of a statement on a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
@@ -37,6 +40,8 @@ pub(super) enum Effect {
     LogsStatement,
     /// A column has got its name by being added or renamed, or has lost it.
     NamesColumn(String),
+    /// A column was added with NULL in all rows.
+    AddsEmptyColumn(String),
     /// A column has a new definition. `can_convert` is set if that can change its values even in strict SQL mode.
     RedefinesColumn { column: String, can_convert: bool },
     /// List partitions were redefined, which discards the rows that no longer belong to any of them.
@@ -245,6 +250,15 @@ impl<'a> Parser<'a> {
         Effect::RedefinesColumn { column: column.to_owned(), can_convert }
     }
 
+    /// Returns whether the column definition that is next gives NULL to the existing rows. Depending on a setting of the
+    /// server, a `TIMESTAMP` is `NOT NULL` by default.
+    fn defines_empty_column(&self) -> bool {
+        let has_default = self.tokens.windows(2).any(|pair| pair[0].is("DEFAULT") && !pair[1].is("NULL"));
+        !has_default
+            && !["NOT", "AS", "AUTO_INCREMENT", "SERIAL", "KEY"].iter().any(|keyword| self.has_keyword(keyword))
+            && (!self.has_keyword("TIMESTAMP") || self.has_keyword("NULL"))
+    }
+
     fn affect_next_table(&mut self, effect: Effect) {
         let table = self.table();
         if !table.name.is_empty() {
@@ -302,10 +316,19 @@ impl<'a> Parser<'a> {
         if self.has_keyword("REORGANIZE") && self.has_keyword("IN") {
             self.effects.push((table.clone(), Effect::ReorganizesLists));
         }
-        for clause in list_items(self.tokens) {
+        let clauses = list_items(self.tokens);
+        // Such a clause can give a default to a column that the same statement adds.
+        let redefines = |clause: &&[Token]| clause.first().is_some_and(|verb| REDEFINING.iter().any(|it| verb.is(it)));
+        let may_fill = clauses.iter().any(redefines);
+        for clause in clauses {
             self.tokens = clause;
-            let effects = self.alter_clause();
-            self.effects.extend(effects.into_iter().map(|effect| (table.clone(), effect)));
+            for effect in self.alter_clause() {
+                let effect = match effect {
+                    Effect::AddsEmptyColumn(name) if may_fill => Effect::NamesColumn(name),
+                    other => other,
+                };
+                self.effects.push((table.clone(), effect));
+            }
         }
     }
 
@@ -343,6 +366,7 @@ impl<'a> Parser<'a> {
                     self.skip_past(",");
                 }
             }
+            "ADD" if self.defines_empty_column() => effects.push(Effect::AddsEmptyColumn(column.clone())),
             "ADD" | "DROP" => effects.push(Effect::NamesColumn(column.clone())),
             "CHANGE" | "RENAME" => {
                 self.eat("TO");
@@ -388,8 +412,13 @@ mod tests {
             ("ALTER TABLE t ADD KEY (a, b), DROP INDEX a, RENAME KEY a TO b, COMMENT 'it\\'s, DROP a'", vec![]),
             (
                 "ALTER TABLE t ADD `key` DECIMAL(5, 2) AFTER B, DROP c",
-                vec![names("key"), places("key", Some("b")), names("c")],
+                vec![Effect::AddsEmptyColumn("key".to_owned()), places("key", Some("b")), names("c")],
             ),
+            (
+                "ALTER TABLE t ADD a INT NOT NULL, ADD b TEXT DEFAULT 'NULL', ADD c TIMESTAMP, ADD d INT DEFAULT NULL",
+                vec![names("a"), names("b"), names("c"), Effect::AddsEmptyColumn("d".to_owned())],
+            ),
+            ("ALTER TABLE t ADD a INT, ALTER a SET DEFAULT 1", vec![names("a")]),
             (
                 "ALTER TABLE t CHANGE a a INT FIRST, RENAME COLUMN b TO ä",
                 vec![

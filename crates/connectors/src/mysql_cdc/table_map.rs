@@ -1,5 +1,6 @@
 //! Matches the columns of a table map event with a table's schema, and decodes the rows events that follow it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mysql_async::Value;
@@ -23,18 +24,20 @@ pub(super) struct RowFormat {
     table: Arc<TableSchema>,
     /// The format of each logged column.
     storage: Vec<Storage>,
-    /// For each captured column, its index among the logged columns.
-    ordinals: Vec<usize>,
+    /// For each captured column, its index among the logged columns, or `None` if it was added later.
+    ordinals: Vec<Option<usize>>,
     /// The lower-case names of the logged columns. Hidden columns of functional indexes can follow them.
     names: Vec<String>,
 }
 
 impl RowFormat {
     /// Reads the part of a table map event that follows the table's name. `known` is the order of the columns at the event.
+    /// The rows that precede one of the `added` columns have NULL in it.
     pub(super) fn new(
         table: Arc<TableSchema>,
         known: Option<&[String]>,
         fingerprint: &[u32],
+        added: &BTreeSet<String>,
         input: ByteReader<'_>,
     ) -> Result<Self> {
         let (storage, mut names) = read_columns(input).ok_or_else(|| {
@@ -47,7 +50,8 @@ impl RowFormat {
                 Some(known) if known.len() < storage.len() && table.column_names.len() != storage.len() => {
                     known.to_vec()
                 }
-                _ if fingerprint::has_same_order(fingerprint, &table)
+                _ if added.is_empty()
+                    && fingerprint::has_same_order(fingerprint, &table)
                     && known.is_none_or(|known| known.starts_with(table.leading_names())) =>
                 {
                     table.column_names.clone()
@@ -59,6 +63,10 @@ impl RowFormat {
         for column in &table.columns {
             let name = &table.column_names[column.ordinal];
             let ordinal = names.iter().position(|logged| logged == name);
+            if ordinal.is_none() && added.contains(name) {
+                ordinals.push(None);
+                continue;
+            }
             let Some(ordinal) = ordinal.filter(|ordinal| *ordinal < storage.len()) else {
                 return Err(out_of_sync(unreadable(format!(
                     "the binlog has rows of {} without column {name}",
@@ -68,7 +76,7 @@ impl RowFormat {
             if !storage[ordinal].fits(&column.class) {
                 return Err(changed_type(&table, column));
             }
-            ordinals.push(ordinal);
+            ordinals.push(Some(ordinal));
         }
         Ok(Self { table, storage, ordinals, names })
     }
@@ -93,7 +101,9 @@ impl RowFormat {
         let mut read_present = || {
             let bitmap = input.take(count.div_ceil(8)).ok_or_else(malformed)?;
             let present: Vec<usize> = (0..count).filter(|ordinal| is_set(bitmap, *ordinal)).collect();
-            if present.is_empty() || !self.ordinals.iter().all(|ordinal| *ordinal < count && is_set(bitmap, *ordinal)) {
+            if present.is_empty()
+                || !self.ordinals.iter().flatten().all(|ordinal| *ordinal < count && is_set(bitmap, *ordinal))
+            {
                 return Err(self.incomplete("partial row images", "binlog_row_image = FULL"));
             }
             Ok(present)
@@ -129,8 +139,8 @@ impl RowFormat {
         read_cells(&self.storage, present, cells, input)?;
         let mut values = Vec::with_capacity(self.ordinals.len());
         for (ordinal, column) in self.ordinals.iter().zip(&self.table.columns) {
-            values.push(match cells[*ordinal] {
-                Some(bytes) => self.storage[*ordinal].decode(&column.class, bytes)?,
+            values.push(match ordinal.and_then(|ordinal| Some((ordinal, cells[ordinal]?))) {
+                Some((ordinal, bytes)) => self.storage[ordinal].decode(&column.class, bytes)?,
                 None => Value::NULL,
             });
         }

@@ -145,4 +145,12 @@ impl Source for NexmarkSource {
             Step::End => Ok(SourceEvent::End),
         }
     }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_dataflow::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
+    }
 }

@@ -182,12 +182,25 @@ impl Subscriber {
     /// Matches columns by name. A historic definition is older than the table's description.
     fn layout_of(&self, relation: &Relation, is_historic: bool) -> Result<Layout> {
         let description = &self.scan.relations[self.relation].description;
-        let index_of = |name: &String| relation.columns.iter().position(|column| column.name == *name);
+        let planned = self.scan.planned.as_ref();
+        let history = if is_historic { planned.map(|planned| &planned.history) } else { None };
+        let index_of = |name: &String| {
+            let former_names = history.and_then(|history| history.former_names.get(name)).into_iter().flatten();
+            let mut names = std::iter::once(name).chain(former_names);
+            names.find_map(|name| relation.columns.iter().position(|column| column.name == *name))
+        };
         let altered = |column: &str, how: &str| {
             let message = format!("column {column} of table {} {how}", relation.name);
             out_of_sync(Error::new(Code::Unsupported, message).with_hint(RESYNC_HINT))
         };
         let missing = |column: &str| altered(column, "was dropped, renamed, or added with a default");
+        // The catalog may not show the transaction that has added a column yet.
+        if let Some(planned) = planned
+            && !is_historic
+            && let Some(column) = relation.columns.iter().find(|column| planned.is_unplanned(&column.name))
+        {
+            return Err(altered(&column.name, "is new"));
+        }
         // Otherwise, a missing column may be one of the others under a new name.
         let has_only_grown =
             is_historic && relation.columns.iter().all(|column| description.column(&column.name).is_ok());
@@ -198,6 +211,7 @@ impl Subscriber {
             match index.map(|index| relation.columns[index].type_oid) {
                 Some(type_oid) if are_equivalent(type_oid, column.type_oid) => {}
                 Some(_) => return Err(altered(&column.name, "has changed its type")),
+                None if history.is_some_and(|history| history.added.contains(&column.name)) => {}
                 None if has_only_grown && column.is_nullable && !column.has_default => {}
                 None => return Err(missing(&column.name)),
             }

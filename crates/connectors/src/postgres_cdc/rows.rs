@@ -7,6 +7,7 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, TimestampMi
 use arrow::datatypes::Field;
 use weir_connector_control::postgres_cdc::catalog::{SourceRelation, stored_fields};
 use weir_connector_kinds::cdc::RESYNC_HINT;
+use weir_connector_kinds::replication::PlannedTypes;
 use weir_database_client::ColumnDecoder;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::element::RowOp;
@@ -29,6 +30,8 @@ pub(super) struct TableScan {
     pub(super) orders: Vec<KeyOrder>,
     /// Whether the job's output shows whole transactions.
     pub(super) keeps_transactions: bool,
+    /// The plan of a replicated table.
+    pub(super) planned: Option<PlannedTypes>,
     warnings: SourceWarnings,
 }
 
@@ -36,7 +39,16 @@ impl TableScan {
     pub(super) fn new(table: CapturedTable, relations: Vec<SourceRelation>) -> Result<Self> {
         let orders = relations.iter().map(KeyOrder::of).collect::<Result<_>>()?;
         let CapturedTable { spec, batch_size, needs, warnings, .. } = table;
-        Ok(Self { spec, batch_size, relations, orders, keeps_transactions: needs.whole_transactions, warnings })
+        let planned = PlannedTypes::watched(&spec.connector);
+        Ok(Self {
+            spec,
+            batch_size,
+            relations,
+            orders,
+            keeps_transactions: needs.whole_transactions,
+            planned,
+            warnings,
+        })
     }
 }
 

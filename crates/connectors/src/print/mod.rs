@@ -100,6 +100,10 @@ impl Sink for PrintSink {
     async fn finish(&mut self) -> Result<Option<Vec<u8>>> {
         self.writer.prepare(END_OF_INPUT).await
     }
+
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// Formats a batch as one line per row.

@@ -7,9 +7,10 @@ use arrow::array::{ArrayRef, AsArray, RecordBatch, StringArray, TimestampMillise
 use arrow::compute::cast;
 use arrow::datatypes::Int64Type;
 use arrow_schema::{ArrowError, DataType, Schema};
-use weir_connector_kinds::search::{IndexPart, TIME_ZONE, index_parts};
+use weir_connector_kinds::search::{IndexPart, index_parts};
 use weir_functions::pattern::Pattern;
 use weir_functions::time::{self, DAY, Local};
+use weir_types::connector::settings::SESSION_TIME_ZONE;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
@@ -37,7 +38,7 @@ impl NameTemplate {
                 Some(DataType::Date32) => ("yyyy_MM_dd", None),
                 Some(DataType::Time32(_) | DataType::Time64(_)) => ("HH_mm_ss", None),
                 Some(DataType::Timestamp(_, None)) => ("yyyy_MM_dd_HH_mm_ss", None),
-                _ => ("yyyy_MM_dd_HH_mm_ssX", table.text(TIME_ZONE)),
+                _ => ("yyyy_MM_dd_HH_mm_ssX", table.text_setting(&SESSION_TIME_ZONE)),
             };
             let pattern = Pattern::compile(if pattern.is_empty() { default } else { pattern }).map_err(|error| {
                 Error::invalid(format!("'{pattern}' in option 'index' is not a time pattern"))

@@ -10,8 +10,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
 use weir_connector_kinds::search::OPENSEARCH;
-use weir_net::outbound::HOSTS_OPTION;
 use weir_testkit::kafka::{CA, SERVER};
+use weir_types::connector::settings::HOSTS;
 
 use super::*;
 use crate::testing::{Table, barrier};
@@ -83,7 +83,7 @@ async fn a_checkpoint_fails_unless_every_action_is_confirmed() {
         (ignore, &[(200, &[200, 403, 200, 200])], Code::PermissionDenied),
         (ignore, &[(401, &[])], Code::Unauthenticated),
         (ignore, &[(200, &[200])], Code::InvalidArgument),
-        ((HOSTS_OPTION, "other"), &[], Code::PermissionDenied),
+        ((HOSTS.key(), "other"), &[], Code::PermissionDenied),
     ];
     for (option, responses, code) in cases {
         let (outcome, requests) = write(&[INSECURE, option], responses).await;

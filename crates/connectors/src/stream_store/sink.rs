@@ -49,6 +49,7 @@ use super::{arrow_schema, check_format, places, stored};
 use crate::changes::{ChangeEncoding, Upserts};
 use crate::format::layout::Layout;
 use crate::format::{self, Encode, Records, json_lines};
+use crate::unfit_rows::UnfitRows;
 use crate::writer::{Output, Writer};
 
 /// How often a sink without new rows checks that the stream still has its records.
@@ -68,6 +69,7 @@ pub(super) struct StreamSink {
     time: Option<usize>,
     /// The encoder of record values, or `None` for an Arrow stream.
     encoder: Option<Box<dyn Encode>>,
+    unfit_rows: UnfitRows,
     writer: Writer<Piece>,
 }
 
@@ -139,33 +141,25 @@ impl StreamSink {
             warnings: context.warnings.clone(),
             position: context.position.clone(),
         };
+        let encoder = (format == RecordFormat::Bytes)
+            .then(|| format::encoder(&spec.connector, &layout.physical, &context.io))
+            .transpose()?;
+        encoder.iter().for_each(|encoder| encoder.report_to(&context.warnings));
+        let upsert_key = (written == ChangeEncoding::Upserts).then(|| keys.clone());
         Ok(Self {
             table: spec.table.clone(),
             written,
             values: (0..context.schema.fields().len()).filter(|index| !spec.metadata.contains_key(index)).collect(),
             keys,
             time,
-            encoder: (format == RecordFormat::Bytes)
-                .then(|| format::encoder(&spec.connector, &layout.physical, &context.io))
-                .transpose()?,
+            encoder,
+            unfit_rows: UnfitRows { rejections: context.rejections.clone(), upsert_key },
             writer: Writer::new(&context.io, context.debloat, output),
         })
     }
-}
 
-fn key_field(schema: &SchemaRef, name: &str) -> Result<usize> {
-    schema.index_of(name.trim()).map_err(|_| {
-        Error::invalid(format!("option 'key.fields' names column '{}', which the table does not have", name.trim()))
-    })
-}
-
-fn failed(error: impl std::fmt::Display) -> Error {
-    Error::internal("rows cannot be encoded").with_detail(error.to_string())
-}
-
-#[async_trait(?Send)]
-impl Sink for StreamSink {
-    fn write(&mut self, batch: &Batch) -> Result<()> {
+    /// Encodes a batch, and returns it with its size in bytes.
+    fn piece(&mut self, batch: &Batch) -> Result<(Piece, usize)> {
         let keys = match self.keys.as_slice() {
             [] => None,
             keys => Some(json_lines::keys(&batch.rows.project(keys).map_err(failed)?)?),
@@ -182,8 +176,7 @@ impl Sink for StreamSink {
         let values = self.written.rows(&self.table, batch, values)?;
         let (rows, mut bytes) = match &mut self.encoder {
             Some(encoder) => {
-                let mut records = Records::default();
-                encoder.encode(&values, &mut records)?;
+                let records = format::encode_values(encoder.as_mut(), &values, deletes.as_ref())?;
                 let bytes = records.bytes.len();
                 (Rows::Records(records), bytes)
             }
@@ -198,7 +191,25 @@ impl Sink for StreamSink {
             arrow::compute::cast(batch.rows.column(index), &milliseconds).map_err(failed)
         };
         let times = self.time.map(time).transpose()?;
-        self.writer.write(Piece { rows, keys, times, deletes }, bytes)
+        Ok((Piece { rows, keys, times, deletes }, bytes))
+    }
+}
+
+fn key_field(schema: &SchemaRef, name: &str) -> Result<usize> {
+    schema.index_of(name.trim()).map_err(|_| {
+        Error::invalid(format!("option 'key.fields' names column '{}', which the table does not have", name.trim()))
+    })
+}
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::internal("rows cannot be encoded").with_detail(error.to_string())
+}
+
+#[async_trait(?Send)]
+impl Sink for StreamSink {
+    fn write(&mut self, batch: &Batch) -> Result<()> {
+        let encoded = self.unfit_rows.clone().encode(batch, |rows| self.piece(rows))?;
+        encoded.map_or(Ok(()), |(piece, bytes)| self.writer.write(piece, bytes))
     }
 
     async fn ready(&mut self) -> Result<()> {

@@ -150,7 +150,9 @@ impl StreamSource {
             (Some(changelog), _) => Decoder::Changelog(changelog),
             (None, RecordFormat::Bytes) => {
                 let decoder = format::decoder(&spec.connector, Arc::clone(&layout.physical), &io)?;
-                Decoder::Records(Box::new(decoder))
+                Decoder::Records(Box::new(
+                    decoder.with_declared_columns(format::declared_columns(&spec.connector).len()),
+                ))
             }
             (None, RecordFormat::Arrow) => Decoder::Arrow(None),
         };
@@ -313,6 +315,7 @@ impl StreamSource {
                 let id = partition.id;
                 let place =
                     |index: usize| format!("the record at offset {} of partition {id} of {stream}", offsets[index]);
+                decoder.report_to(&self.warnings);
                 decoder.prepare(&values).await?;
                 let decoded = decoder.decode(&values, place)?;
                 decoded.count_losses(&self.table, &self.warnings);
@@ -435,6 +438,10 @@ impl Source for StreamSource {
                 None => return Err(Error::internal(format!("reading {} stopped before its end", self.stream))),
             }
         }
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_types::failed_rows::FailedRows;
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{SourcePositions, SplitPosition, SubtaskSnapshot};
 use weir_types::{Error, Result, listing};
@@ -62,6 +63,7 @@ impl Acks {
             }
             shares.push(SubtaskShare { chain, index, timings: ack.timings, bytes });
         }
+        FailedRows::gather(&mut operators)?;
         let mut reported = BTreeMap::<&OperatorUid, Vec<&SplitPosition>>::new();
         for operator in &operators {
             reported.entry(&operator.uid).or_default().extend(&operator.splits);

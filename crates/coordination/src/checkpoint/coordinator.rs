@@ -107,6 +107,7 @@ impl Coordinator {
                 self.refuse(&drained(&self.job), &mut out, |_| true);
             }
             Event::Idle(interval_ms) => self.idle_interval_ms = interval_ms,
+            Event::Hastened => self.periodic_at = self.periodic_at.and(Some(Millis(0))),
             Event::Requested(request) => self.requested(now, request, &mut out),
             Event::Queued(snapshot) => self.queued(&snapshot, &mut out),
             Event::Reserved(snapshot, result) => self.reserved(now, &snapshot, result, &mut out),

@@ -10,7 +10,7 @@ mod coordinator;
 mod flight;
 mod waiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Error;
 use weir_types::control::SnapshotDeclined;
@@ -237,14 +237,19 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Builds the contents from operator snapshots. A file that several of them refer to is counted once.
+    /// Builds the contents from operator snapshots. A file that several of them refer to is counted once, and
+    /// a pack counts in full.
     pub fn of(operators: Vec<OperatorSnapshot>) -> Self {
         let mut bytes = 0_u64;
         let mut rows = 0_u64;
         let mut shared = BTreeMap::new();
+        let mut counted = BTreeSet::new();
         for file in operators.iter().flat_map(|operator| &operator.files) {
-            if file.shared_name().is_none_or(|name| shared.insert(name.to_owned(), file.bytes).is_none()) {
-                bytes = bytes.saturating_add(file.bytes);
+            let name = file.shared_name();
+            if name.is_none_or(|name| shared.insert(name.to_owned(), file.object_bytes()).is_none()) {
+                bytes = bytes.saturating_add(file.object_bytes());
+            }
+            if name.is_none() || counted.insert(&file.path) {
                 rows = rows.saturating_add(file.rows);
             }
         }
@@ -312,6 +317,8 @@ pub enum Event {
     /// The attempt is idle, so periodic checkpoints are at least this many milliseconds apart. `None` means that it is
     /// active again.
     Idle(Option<u64>),
+    /// A client waits for the next periodic checkpoint, which is therefore due now.
+    Hastened,
     /// A snapshot was requested.
     Requested(Request),
     /// The reservation is queued. Its outcome is reported as [`Event::Reserved`].

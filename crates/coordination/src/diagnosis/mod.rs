@@ -4,6 +4,7 @@
 //! the autoscaler acts on a diagnosis. Findings never contain record data, so every viewer may read them.
 
 mod bad_rows;
+mod delays;
 mod finding;
 mod history;
 mod measurements;
@@ -13,7 +14,7 @@ mod speed;
 mod topology;
 mod tracker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::Code;
 use weir_types::control::SubtaskProgress;
@@ -24,6 +25,7 @@ use weir_types::time::Millis;
 
 use crate::checkpoint::SubtaskKey;
 use crate::leader::JobCounters;
+pub use delays::{DelayTracker, build_progress};
 pub use finding::{Finding, FindingKind, Severity};
 pub use history::{History, SAMPLE_INTERVAL_MS, Sample};
 pub use measurements::{Measurements, RowTotals};
@@ -67,6 +69,10 @@ pub struct Diagnosis {
     pub operators: Vec<OperatorDiagnosis>,
     /// The measurements of each running subtask that has reported.
     pub subtasks: BTreeMap<SubtaskKey, Measurements>,
+    /// See [`JobStatus::waiting_for`].
+    pub waiting_for: Vec<String>,
+    /// All sources that cannot reach their input. The findings may name only some of them.
+    pub unreachable_sources: BTreeSet<OperatorId>,
 }
 
 /// An operator with the combined measurements of its subtasks.
@@ -133,7 +139,10 @@ pub fn diagnose(
     findings.truncate(FINDINGS_MAX);
     let subtasks =
         evidence.subtasks.iter().map(|(key, report)| (*key, Measurements::of_subtask(report, status.now))).collect();
+    let outages = evidence.operators.iter().filter_map(|operator| output::unavailable(&evidence, operator));
     Diagnosis {
+        waiting_for: status.waiting_for.clone(),
+        unreachable_sources: outages.filter_map(|finding| finding.operator).collect(),
         measurements,
         totals: RowTotals::of_job(&evidence.operators),
         findings,

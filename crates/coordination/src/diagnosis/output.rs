@@ -50,7 +50,10 @@ fn upstream_of(evidence: &Evidence<'_>, is_target: fn(&OperatorDiagnosis) -> boo
     upstream
 }
 
-fn unavailable(evidence: &Evidence<'_>, OperatorDiagnosis { node, .. }: &OperatorDiagnosis) -> Option<Finding> {
+pub(super) fn unavailable(
+    evidence: &Evidence<'_>,
+    OperatorDiagnosis { node, .. }: &OperatorDiagnosis,
+) -> Option<Finding> {
     if node.kind != OperatorKind::Source {
         return None;
     }

@@ -168,7 +168,7 @@ fn slow_source(evidence: &Evidence<'_>) -> Option<Finding> {
     })
 }
 
-fn is_lagging(measurements: &Measurements) -> bool {
+pub(super) fn is_lagging(measurements: &Measurements) -> bool {
     measurements.lag.is_some_and(|lag| lag as f64 > measurements.rows_in_per_second * LAG_SECONDS)
 }
 

@@ -92,7 +92,7 @@ impl OperatorKind {
     fn of(spec: &OperatorSpec) -> Self {
         match spec {
             OperatorSpec::Source(_) => Self::Source,
-            OperatorSpec::Calc(_) => Self::Calc,
+            OperatorSpec::Calc(_) | OperatorSpec::Conversion(_) => Self::Calc,
             OperatorSpec::WindowAggregate(_) => Self::WindowAggregate,
             OperatorSpec::LocalAggregate(_) => Self::LocalAggregate,
             OperatorSpec::GroupAggregate(_) => Self::GroupAggregate,

@@ -77,7 +77,8 @@ fn audiences(parts: &[OperatorSnapshot]) -> Vec<Option<KeyRange>> {
 
 /// Returns the smallest range that contains the rows and the emission times of a part, or `None` if it has neither.
 fn covered_hashes(part: &OperatorSnapshot) -> Option<KeyRange> {
-    let concerns_all_keys = !part.written_keys.is_empty() || part.output_position.is_some();
+    let concerns_all_keys =
+        !part.written_keys.is_empty() || part.output_position.is_some() || !part.failed_rows.is_empty();
     if concerns_all_keys || part.files.iter().any(|file| file.blocks.is_empty()) {
         return Some(KeyRange::FULL);
     }

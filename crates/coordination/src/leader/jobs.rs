@@ -45,6 +45,7 @@ pub(super) struct LiveJob {
     pub(super) final_transactions: FinalTransactions,
     /// The past source positions from which an update can rebuild windows.
     pub(super) time_index: TimeIndex,
+    pub(super) stored_rows: crate::update::StoredRowCounts,
     /// Whether this entry exists only to track a snapshot, because the job has ended or belongs to another cluster.
     pub(super) is_alone: bool,
 }
@@ -54,6 +55,7 @@ impl LiveJob {
         Self {
             coordinator,
             time_index: TimeIndex::default(),
+            stored_rows: Default::default(),
             pending_start: None,
             pending_finish: None,
             start: Start::default(),

@@ -15,6 +15,7 @@ use super::Core;
 use super::event::{Effect, RestoreId, Then, Unprepared};
 use super::fallback::{cut_off, damaged, log_damaged};
 use super::turn::Turn;
+use crate::metadata::UpdateState;
 use crate::metadata::{Command, JobRecord, RecoveryPoint, StartAttempt, State};
 use crate::restore::{Asked, Prepared, Restoring, lay_out};
 use crate::scheduler;
@@ -90,6 +91,7 @@ impl Core {
         let point = self.start_of(&job);
         // A restart before the job's first own snapshot returns to these positions.
         let pins_start = point.is_none_or(|point| !point.own);
+        let has_incomplete_shadows = weir_types::update::is_seeding(&operators);
         let restore = point.map(|point| {
             let migrations = if point.own { Default::default() } else { record.graph.options.state_migrations.clone() };
             Restore { directory: point.directory.clone(), operators, migrations, ..Restore::default() }
@@ -98,7 +100,10 @@ impl Core {
             .filter(|point| point.own)
             .and_then(|point| turn.entry(point.snapshot.as_ref()?))
             .map(|entry| entry.barrier);
-        let update = record.update.as_ref().filter(|update| Some(update.handover_barrier) == barrier);
+        let update = record.update.as_ref().filter(|update| {
+            Some(update.handover_barrier) == barrier
+                || (has_incomplete_shadows && update.state == UpdateState::Rebuilding)
+        });
         let snapshot = point.and_then(|point| point.snapshot.as_ref());
         let taken_at = snapshot.and_then(|snapshot| turn.entry(snapshot)?.ended_at).unwrap_or_default();
         let undo = record.pending_undo().filter(|undo| Some(&undo.snapshot) == snapshot);

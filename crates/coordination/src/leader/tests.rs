@@ -284,7 +284,7 @@ fn reading(state: &mut State) -> JobId {
         name: "reads".to_owned(),
         options: weir_types::graph::JobOptions { parallelism, ..Default::default() },
         operators: vec![operator],
-        edges: Vec::new(),
+        edges: Default::default(),
         expression_version: String::new(),
     };
     let source = SourceRecord {
@@ -294,6 +294,7 @@ fn reading(state: &mut State) -> JobId {
         parallelism,
         group: None,
         splits: vec![split("a")],
+        backlog: Default::default(),
     };
     let new = NewJob {
         request: None,

@@ -11,7 +11,7 @@ use weir_types::ids::{Attempt, JobId, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::snapshot::{SnapshotKind, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
-use weir_types::update::{ShadowRole, WindowCuts};
+use weir_types::update::{ShadowRole, WindowCuts, is_seeding};
 use weir_types::{Code, Error, Result};
 
 use super::event::{Effect, Then};
@@ -20,7 +20,9 @@ use super::{Awaited, Core};
 use crate::checkpoint::{Contents, Trigger};
 use crate::metadata::{Command, JobRecord, JobVersion, State, UpdateChange, UpdateState};
 use crate::scheduler::{self, JobPlan};
-use crate::update::{TimeIndex, are_removed_sorts_empty, choose_cuts, has_equal_event_times, is_caught_up};
+use crate::update::{
+    StoredRowCounts, TimeIndex, are_removed_sorts_empty, choose_cuts, has_equal_event_times, is_caught_up, stored_rows,
+};
 
 /// The first pause between two checkpoints of a rebuild. It doubles up to the checkpoint interval.
 const PAUSE_MS_MIN: u64 = 100;
@@ -63,6 +65,8 @@ pub(super) struct UpdateDriver {
     failures: u32,
     has_equal_event_times: bool,
     are_removed_sorts_empty: bool,
+    /// Whether the shadows were still receiving stored rows at the newest snapshot.
+    is_seeding: bool,
     /// The cuts with which the update would switch at the newest snapshot.
     cuts: Result<WindowCuts>,
     /// Whether the versions were not aligned when the sources last paused.
@@ -71,10 +75,13 @@ pub(super) struct UpdateDriver {
 }
 
 impl UpdateDriver {
-    fn new(record: &JobRecord) -> Self {
+    fn new(record: &JobRecord, now: Millis) -> Self {
+        // The checkpoints of a group are frequent, so its sources can pause without a probe.
+        let saving = record.update.as_ref().filter(|update| update.state == UpdateState::Saving);
+        let pauses_at_once = saving.and_then(|update| update.plan.as_ref()).is_some_and(|plan| !plan.takes_savepoint());
         Self {
             known: Box::new(record.clone()),
-            next: NextStep::Probe,
+            next: if pauses_at_once { NextStep::Pause(now) } else { NextStep::Probe },
             not_before: None,
             is_proposing: false,
             pause_ms: PAUSE_MS_MIN,
@@ -82,6 +89,7 @@ impl UpdateDriver {
             failures: 0,
             has_equal_event_times: false,
             are_removed_sorts_empty: false,
+            is_seeding: false,
             cuts: Ok(WindowCuts::new()),
             has_missed_switch: false,
             first_missed_at: None,
@@ -153,7 +161,7 @@ impl Core {
         if let Some(record) = turn.job(job).filter(is_active)
             && !self.updates.contains_key(job)
         {
-            self.updates.insert(job.clone(), UpdateDriver::new(record));
+            self.updates.insert(job.clone(), UpdateDriver::new(record, turn.now.clock));
             self.configure_snapshots(turn, record);
         }
     }
@@ -243,13 +251,14 @@ impl Core {
         if driver.is_proposing || !(is_ready || is_urgent) {
             return;
         }
+        let takes_savepoint = update.plan.as_ref().is_none_or(|plan| plan.takes_savepoint());
         let (kind, trigger) = match std::mem::take(&mut driver.next) {
             NextStep::Propose(change) => {
                 driver.is_proposing = true;
                 let command = Command::ChangeUpdate { job: job.clone(), number: update.number, change };
                 return turn.commit(command, Then::UpdateChanged(job.clone()));
             }
-            _ if update.state == UpdateState::Saving && update.savepoint.is_none() => {
+            _ if update.state == UpdateState::Saving && update.savepoint.is_none() && takes_savepoint => {
                 (SnapshotKind::Savepoint, Trigger::Update)
             }
             NextStep::Probe => (SnapshotKind::Checkpoint, Trigger::Update),
@@ -271,10 +280,16 @@ impl Core {
         self.jobs.get(job).map(|live| live.time_index.clone()).unwrap_or_default()
     }
 
+    /// Returns the sizes of the operators of a group in the newest snapshot that this leader has seen.
+    pub fn stored_rows(&self, job: &JobId) -> StoredRowCounts {
+        self.jobs.get(job).map(|live| live.stored_rows.clone()).unwrap_or_default()
+    }
+
     /// Records and compares the event times in a snapshot that is about to complete. The catalogue does not store them.
     pub(super) fn note_event_times(&mut self, turn: &Turn<'_>, job: &JobId, contents: &Contents) {
         if let Some((live, record)) = self.jobs.get_mut(job).zip(turn.job(job)) {
             live.time_index.record(&record.graph, contents);
+            live.stored_rows = stored_rows(&record.graph, contents);
         }
         if let Some(driver) = self.updates.get_mut(job) {
             let plan = driver.known.update.as_ref().and_then(|update| update.plan.as_ref());
@@ -282,6 +297,7 @@ impl Core {
                 plan.is_some_and(|plan| has_equal_event_times(&plan.recipe, &contents.operators));
             driver.are_removed_sorts_empty =
                 plan.is_some_and(|plan| are_removed_sorts_empty(&plan.recipe, &contents.operators));
+            driver.is_seeding = is_seeding(&contents.operators);
             driver.cuts =
                 plan.map_or(Ok(WindowCuts::new()), |plan| choose_cuts(plan, &contents.operators, turn.now.machine));
         }
@@ -315,7 +331,8 @@ impl Core {
         let Some((entry, plan)) = entry.zip(update.plan.as_ref()) else { return };
         driver.failures = 0;
         let is_saving = update.state == UpdateState::Saving;
-        let is_aligned = is_saving || is_caught_up(plan, &entry.sources);
+        let is_aligned =
+            (is_saving && plan.combined.is_some()) || (!driver.is_seeding && is_caught_up(plan, &entry.sources));
         if entry.kind == SnapshotKind::Savepoint {
             driver.next = NextStep::Propose(UpdateChange::Saved(entry.id.clone()));
         } else if entry.trigger == Trigger::UpdatePause {

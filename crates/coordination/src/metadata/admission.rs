@@ -142,7 +142,10 @@ impl State {
         let sums = self.snapshots.of_job(job);
         let own = match kind {
             SnapshotKind::Checkpoint => {
-                let is_base = |entry: &SnapshotEntry| self.base_of_next(job).as_ref() == Some(&entry.id);
+                // A new attempt may be unable to reuse the files that it has restored.
+                let attempt = self.jobs.get(job).map(|record| record.attempt);
+                let base = self.base_of_next(job).filter(|base| Some(base.attempt) == attempt);
+                let is_base = |entry: &SnapshotEntry| base.is_some_and(|base| base.id == entry.id);
                 let last = sums.and_then(|sums| last(&sums.checkpoints));
                 last.map(|entry| if is_base(entry) { entry.written_bytes } else { entry.bytes })
             }

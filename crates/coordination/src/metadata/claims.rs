@@ -37,6 +37,10 @@ enum Need {
     Restart,
     /// The job was restored from the snapshot, and has none of its own yet.
     Restore,
+    /// A suspended table of the job is read from it.
+    SuspendedTable,
+    /// The job's shadows receive the rows that it stores.
+    Seeds,
 }
 
 impl SnapshotEntry {
@@ -72,6 +76,8 @@ impl State {
         let holder = |(job, need): (&JobRecord, Need)| match need {
             Need::Restart => format!("job {} would restart from it", job.id),
             Need::Restore => format!("job {} was restored from it and has no snapshot of its own yet", job.id),
+            Need::Seeds => format!("job {} builds materialized tables from it", job.id),
+            Need::SuspendedTable => format!("a suspended materialized table of job {} is read from it", job.id),
         };
         self.needs(snapshot).into_iter().map(holder).collect()
     }
@@ -84,6 +90,7 @@ impl State {
     fn needs(&self, snapshot: &SnapshotId) -> Vec<(&JobRecord, Need)> {
         let running = |job: &&JobRecord| !job.state.is_terminal();
         let own = self.snapshots.get(snapshot).and_then(|entry| self.jobs.get(&entry.job)).filter(running);
+        let seeded = own.filter(|job| self.may_seed_from(job, snapshot)).map(|job| (job, Need::Seeds));
         let own = own.filter(|job| self.recovery_point(&job.id).is_some_and(|entry| entry.id == *snapshot));
         let restores = |job: &&JobRecord| {
             job.restore.as_ref().is_some_and(|restore| restore.snapshot.as_ref() == Some(snapshot))
@@ -91,7 +98,21 @@ impl State {
                 && self.snapshots.get(snapshot).is_some_and(|entry| entry.fault().is_none())
         };
         let restored = self.jobs.values().filter(running).filter(restores);
-        own.map(|job| (job, Need::Restart)).into_iter().chain(restored.map(|job| (job, Need::Restore))).collect()
+        let showing = self.jobs.values().filter(|job| job.table_suspensions().any(|(_, id)| id == snapshot));
+        let others = restored.map(|job| (job, Need::Restore)).chain(showing.map(|job| (job, Need::SuspendedTable)));
+        own.map(|job| (job, Need::Restart)).into_iter().chain(others).chain(seeded).collect()
+    }
+
+    /// Returns whether an attempt that seeds in the background may have started from one of the job's own snapshots. An attempt
+    /// starts from the last snapshot of an earlier one, and some of its subtasks can outlast later attempts.
+    fn may_seed_from(&self, job: &JobRecord, snapshot: &SnapshotId) -> bool {
+        let update = job.update.as_ref().filter(|update| update.state == super::UpdateState::Rebuilding);
+        if !update.and_then(|update| update.plan.as_ref()).is_some_and(|plan| plan.recipe.seeds_in_background) {
+            return false;
+        }
+        let Some(entry) = self.snapshots.get(snapshot) else { return false };
+        let of_attempt = self.snapshots_of_version(job).filter(|other| other.attempt == entry.attempt);
+        of_attempt.map(|other| other.barrier).max() == Some(entry.barrier)
     }
 
     /// Returns the job that has claimed a snapshot, unless that job has ended. After a job fails, its claimed snapshot,

@@ -15,8 +15,8 @@ use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
 
 use super::{
-    AccessChange, ArtifactChange, ArtifactKey, Declare, Deleter, Import, ImportedJob, NewUpdate, PassedOver,
-    RestoreRecord, SourceRecord, UpdateChange,
+    AccessChange, ArtifactChange, ArtifactKey, ChangeIndexes, Declare, Deleter, Import, ImportedJob, NewUpdate,
+    PassedOver, RestoreRecord, SourceRecord, UpdateChange,
 };
 use crate::checkpoint::{Contents, Trigger};
 use crate::diagnosis::RecordedCounts;
@@ -154,6 +154,15 @@ pub enum Command {
         /// The job.
         job: JobId,
     },
+    /// Keeps a table of a group and its dependants at the job's newest snapshot, or lets them follow the job again.
+    SuspendTable {
+        /// The job of the group.
+        job: JobId,
+        /// The table's id.
+        table_id: String,
+        /// Whether the table is suspended or resumed.
+        is_suspended: bool,
+    },
     /// Sets the limits of a level.
     SetQuota {
         /// The request id that the client chose.
@@ -273,6 +282,8 @@ pub enum Command {
     },
     /// Changes the declarations that all scripts of a namespace share.
     Declare(Box<Declare>),
+    /// Creates or drops indexes of materialized tables.
+    ChangeIndexes(Box<ChangeIndexes>),
     /// Changes the access tokens, or adds to the audit log.
     Access(Box<AccessChange>),
     /// Records the upload or the deletion of an artifact.

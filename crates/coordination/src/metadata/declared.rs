@@ -184,7 +184,13 @@ mod tests {
     use super::*;
 
     fn declaration(kind: ObjectKind, name: &str, text: &str) -> Declaration {
-        Declaration { kind, name: name.to_owned(), text: text.to_owned(), database: String::new() }
+        Declaration {
+            kind,
+            name: name.to_owned(),
+            text: text.to_owned(),
+            database: String::new(),
+            inputs: Default::default(),
+        }
     }
 
     fn declare(state: &mut State, namespace: &str, changes: Vec<DeclarationChange>) -> Reply {

@@ -22,7 +22,7 @@ const CANDIDATES_MAX: usize = 10;
 
 impl State {
     /// Resolves a user's reference to a job. Tries, in order: the exact id, the name of a job that has not ended, the
-    /// newest ended job with that name, and an id prefix.
+    /// name of a table in a group, the newest ended job with that name, and an id prefix.
     ///
     /// # Errors
     /// `NOT_FOUND`, or `INVALID_ARGUMENT` if the reference is ambiguous.
@@ -43,6 +43,9 @@ impl State {
         let (ended, mut found): (Vec<_>, Vec<_>) =
             self.jobs.values().filter(is_seen).filter(named).partition(|job| job.state.is_terminal());
         if found.is_empty() {
+            found.extend(self.groups_with_table(rights, text, namespace));
+        }
+        if found.is_empty() {
             found.extend(ended.into_iter().max_by_key(|job| job.submitted_at));
         }
         if found.is_empty() {
@@ -58,6 +61,12 @@ impl State {
                     .with_hint("Give one of these ids."))
             }
         }
+    }
+
+    /// Returns the jobs of the groups that have a table of this name, of which a namespace has at most one.
+    fn groups_with_table(&self, rights: &Rights, table: &str, namespace: Option<&str>) -> Vec<&JobRecord> {
+        let is_seen = |job: &&JobRecord| rights.sees(&job.namespace) && namespace.is_none_or(|of| job.namespace == of);
+        self.jobs.values().filter(is_seen).filter(|job| job.has_group_table(table)).collect()
     }
 
     /// Resolves a job reference for selecting snapshots: returns all jobs with that name, or else the one job that it
@@ -79,7 +88,10 @@ impl State {
         let all = jobs.chain(self.snapshots.values().map(|entry| (&entry.job, &entry.job_name, &entry.namespace)));
         let all = all.filter(|(.., of)| rights.sees(of));
         let named = all.filter(|(_, name, of)| *name == text && namespace.is_none_or(|namespace| *of == namespace));
-        let runs: BTreeSet<&JobId> = named.map(|(job, ..)| job).collect();
+        let mut runs: BTreeSet<&JobId> = named.map(|(job, ..)| job).collect();
+        for group in self.groups_with_table(rights, text, namespace) {
+            runs.extend(self.predecessors(&group.id).chain([&group.id]));
+        }
         if runs.is_empty() || JobId::new(text).is_ok_and(|id| self.jobs.contains_key(&id)) {
             return Ok(BTreeSet::from([&self.find_job_as(rights, text, namespace)?.id]));
         }

@@ -39,7 +39,7 @@ fn submit(state: &mut State, number: u32, name: &str, namespace: &str, restore: 
         name: name.to_owned(),
         options: JobOptions::default(),
         operators: Vec::new(),
-        edges: Vec::new(),
+        edges: Default::default(),
         expression_version: String::new(),
     };
     let restore = restore.map(|(snapshot, claim)| RestoreRecord {

@@ -100,6 +100,7 @@ impl State {
         if self.jobs.get(&job).is_none_or(|known| known.last_barrier < record.last_barrier) {
             self.resolve_imported_tables(&mut record);
             self.jobs.insert(job.clone(), record);
+            self.record_writer(&job);
         }
         Ok(Applied { job: Some(job), ..Applied::default() })
     }

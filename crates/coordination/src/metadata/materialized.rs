@@ -13,17 +13,36 @@ use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::JobId;
 use weir_types::job::JobState;
 use weir_types::materialized::{self, MaterializedTable, TableChangelog, TableJob, TableSnapshot};
-use weir_types::snapshot::{SnapshotState, SourcePositions};
+use weir_types::snapshot::{SnapshotState, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
 use weir_types::update::ShadowRole;
 use weir_types::{Code, Error, Result};
 
 use super::{Applied, JobRecord, Reply, SnapshotEntry, State};
+use crate::update::has_reached;
 
 impl JobRecord {
     /// Returns whether the job has materialized tables that users can see.
     pub fn defines_tables(&self) -> bool {
-        !self.has_released_tables && self.state != JobState::Cancelled && materialized::has_tables(&self.graph)
+        self.holds_tables() && materialized::has_tables(&self.graph)
+    }
+
+    /// Returns whether the tables in the job's graphs exist, if there are any.
+    pub(super) fn holds_tables(&self) -> bool {
+        !self.has_released_tables && self.state != JobState::Cancelled
+    }
+
+    /// Returns the graphs at both ends of the update in progress.
+    pub(super) fn graphs_of_update(&self) -> impl Iterator<Item = &JobGraph> {
+        let plan = self.update.as_ref().and_then(|update| update.plan.as_ref());
+        plan.into_iter().flat_map(|plan| [&plan.old.graph, &plan.new.graph])
+    }
+
+    /// Returns whether the job maintains a group that has a table of this name.
+    pub fn has_group_table(&self, name: &str) -> bool {
+        self.graph.options.table_group.is_some()
+            && self.defines_tables()
+            && MaterializedTable::names(&self.graph).any(|own| own == name)
     }
 
     /// Moves the start of each source whose changelog was rebuilt to the position of the latest attempt, from which an
@@ -32,32 +51,35 @@ impl JobRecord {
         for (uid, _) in TableChangelog::sources(&self.graph) {
             let assigned = self.splits.iter().find(|split| split.uid == *uid).map(|split| &split.position);
             let source = self.sources.iter_mut().find(|source| source.uid == *uid);
-            if let Some((start, assigned)) = source.and_then(|source| source.splits.first_mut()).zip(assigned)
+            if let Some((source, assigned)) = source.zip(assigned)
+                && let Some(start) = source.splits.first_mut()
                 && start.context.is_other_log(&assigned.context)
             {
                 start.clone_from(assigned);
+                source.backlog.clear();
             }
         }
     }
 
     /// Returns whether the job has a table with this name, or will have one at either end of its update.
     fn reserves_table(&self, name: &str) -> bool {
-        let plan = self.update.as_ref().and_then(|update| update.plan.as_ref());
-        let versions = plan.into_iter().flat_map(|plan| [&plan.old.graph, &plan.new.graph]);
-        let mut names = versions.chain([&self.graph]).flat_map(MaterializedTable::names);
-        !self.has_released_tables && self.state != JobState::Cancelled && names.any(|own| own == name)
+        let mut names = self.graphs_of_update().chain([&self.graph]).flat_map(MaterializedTable::names);
+        self.holds_tables() && names.any(|own| own == name)
     }
 
-    /// Returns whether the sources have completed the first copies of their database tables at these positions. Until
-    /// then, the job's state corresponds to no state of the database.
-    fn has_copied(&self, sources: &[SourcePositions]) -> bool {
+    /// Returns whether the sources have read their backlogs and completed the first copies of their database tables at these
+    /// positions. Until then, the job's state lacks input that is older than its tables.
+    fn has_caught_up(&self, sources: &[SourcePositions]) -> bool {
         sources.iter().filter(|source| ShadowRole::parse(&source.uid).is_none()).all(|source| {
             let operator = self.graph.operators.iter().find(|operator| operator.uid.as_ref() == Some(&source.uid));
             match operator.map(|operator| &operator.spec) {
                 Some(OperatorSpec::Source(scan)) if scan.connector.kind.descriptor().replay == Replay::CurrentRows => {
                     source.splits.iter().all(|split| scan.connector.kind.is_copied(split))
                 }
-                _ => true,
+                _ => self.sources.iter().filter(|record| record.uid == source.uid).all(|record| {
+                    let goal = |split: &SplitPosition| record.backlog.get(&split.split).copied().unwrap_or(0);
+                    source.splits.iter().all(|split| has_reached(split, goal(split)))
+                }),
             }
         })
     }
@@ -75,12 +97,8 @@ impl State {
         jobs.find(|job| MaterializedTable::names(&job.graph).any(|own| own == name))
     }
 
-    /// Returns a job that reads a materialized table of another job, and that runs or can be resumed by SQL.
-    pub fn reader_of_table(&self, namespace: &str, name: &str) -> Option<&JobRecord> {
-        self.table_readers(namespace).find(|(_, changelog)| changelog.table == name).map(|(job, _)| job)
-    }
-
-    fn table_readers(&self, namespace: &str) -> impl Iterator<Item = (&JobRecord, TableChangelog)> {
+    /// Returns the changelogs that jobs read, each with its job, if that runs or can be resumed by SQL.
+    pub(super) fn table_readers(&self, namespace: &str) -> impl Iterator<Item = (&JobRecord, TableChangelog)> {
         let jobs = self.jobs.values().filter(move |job| job.namespace == namespace && !job.graph.is_query());
         let jobs = jobs.filter(|job| !job.state.is_terminal() || job.defines_tables());
         jobs.flat_map(|job| TableChangelog::all(&job.graph).map(move |(changelog, _)| (job, changelog)))
@@ -121,29 +139,35 @@ impl State {
         Ok(())
     }
 
-    /// Describes a job for the readers of its tables.
-    pub fn table_job(&self, job: &JobRecord) -> TableJob {
+    /// Returns the snapshot from which the tables of a job are read, if there is one yet.
+    pub fn readable_snapshot(&self, job: &JobRecord) -> Option<TableSnapshot> {
         let location = |entry: &SnapshotEntry| TableSnapshot {
             directory: entry.directory.clone(),
             id: Some(entry.taken_as().clone()),
         };
-        let snapshot = match (self.newest_readable_snapshot(job), &job.restore) {
-            (Some(entry), _) => job.has_copied(&entry.sources).then(|| location(entry)),
+        match (self.newest_readable_snapshot(job), &job.restore) {
+            (Some(entry), _) => job.has_caught_up(&entry.sources).then(|| location(entry)),
             (None, Some(restore)) if !job.took_snapshot => match &restore.snapshot {
-                Some(id) => self.snapshots.get(id).filter(|entry| job.has_copied(&entry.sources)).map(location),
+                Some(id) => self.snapshots.get(id).filter(|entry| job.has_caught_up(&entry.sources)).map(location),
                 None => Some(TableSnapshot { directory: restore.directory.clone(), id: None }),
             },
             (None, _) => None,
-        };
+        }
+    }
+
+    /// Describes a job for the readers of its tables.
+    pub fn table_job(&self, job: &JobRecord) -> TableJob {
         TableJob {
             id: job.id.clone(),
             namespace: job.namespace.clone(),
             owner: job.owner.clone(),
             tables: MaterializedTable::all(&job.graph),
-            snapshot,
+            snapshot: self.readable_snapshot(job),
             refreshed_at: self.newest_readable_snapshot(job).map(|entry| entry.triggered_at),
             state: job.state,
             inputs: TableChangelog::all(&job.graph).map(|(changelog, _)| changelog).collect(),
+            dependants: TableChangelog::dependants(&job.graph),
+            suspended_table: None,
         }
     }
 
@@ -209,7 +233,7 @@ impl State {
                     if let Some(table) = tables.find(|table| table.starts_with(&format!("{name}."))) {
                         let message = format!("database {name} contains the materialized table {table}");
                         return Err(Error::new(Code::FailedPrecondition, message)
-                            .with_hint("Drop it first with DROP MATERIALIZED TABLE."));
+                            .with_hint("Drop it first with DROP MATERIALIZED TABLE, or write CASCADE."));
                     }
                 }
                 _ => {}

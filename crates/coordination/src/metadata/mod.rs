@@ -21,6 +21,7 @@ mod command;
 mod commits;
 mod declared;
 mod deletion;
+mod dependencies;
 mod eviction;
 mod failures;
 mod finding;
@@ -29,6 +30,7 @@ pub(crate) mod fixture;
 mod forecast;
 mod health;
 mod imports;
+mod indexes;
 mod job_imports;
 mod job_keys;
 mod job_quotas;
@@ -44,11 +46,14 @@ mod restart_loops;
 mod roots;
 mod shared_files;
 mod snapshots;
+mod suspended_tables;
 mod suspension;
 mod undo;
 mod updates;
 mod usage;
 mod versions;
+mod writable;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,10 +77,12 @@ pub use command::{Applied, Command, Completion, Evict, NewJob, Reply, Reserve, S
 pub use commits::CommitStatus;
 pub use declared::{Declare, Declared, DeclaredRecord};
 pub use deletion::{DeletedRecord, Deleter, Deletion};
+pub use dependencies::{CatalogueObject, Dependencies};
 pub use failures::Failures;
 pub use forecast::{PlannedChange, QuotaForecast};
 pub use health::{CheckpointHealth, CheckpointProblem};
 pub use imports::{Import, Origin};
+pub use indexes::{ChangeIndexes, IndexChange, IndexRecord, Indexes};
 pub use job_imports::{ImportedJob, JobImport};
 pub use job_keys::RetiredJobKey;
 pub use job_quotas::slots_needed;
@@ -87,12 +94,14 @@ pub use recovery::{Fallback, PassedOver, Recovery, RecoveryPoint};
 pub use requests::{Answered, Requests};
 pub use roots::moved;
 pub use shared_files::{Account, SharedFiles, SharedRecord};
+pub use suspended_tables::with_dependants;
 pub use suspension::Remedy;
 pub use undo::PendingUndo;
 pub use updates::{JobUpdate, JobVersion, NewUpdate, UpdateChange, UpdatePlan, UpdateState, UpdateStep};
 pub use usage::Usage;
 pub use versions::{PreviousPlan, Versions};
 pub use weir_types::quota::Quotas;
+pub use writers::{APPLY_DIGEST, SinkWriter, Writers, WrittenSinks, written_sinks};
 
 /// The current version of the rules by which commands are applied. It increases with each change of behaviour, so that
 /// the logs of older releases replay unchanged.
@@ -110,7 +119,8 @@ pub use weir_types::quota::Quotas;
 /// - 9: a failed repair of a changelog is tried again without the values of the abandoned rows.
 /// - 10: the savepoints that a policy will replace do not count against quotas, and the last savepoint of an ended job
 ///   expires.
-pub const RULES: u32 = 10;
+/// - 11: the sinks of each job are recorded under its name, and outlive the job.
+pub const RULES: u32 = 11;
 
 /// The number of ended jobs that are kept. Beyond it, the oldest jobs without snapshots are dropped.
 const ENDED_JOBS_MAX: usize = 256;
@@ -148,10 +158,14 @@ pub struct State {
     pub rules: u32,
     /// The declarations that the scripts of each namespace share.
     pub declared: Declared,
+    /// The secondary indexes of materialized tables.
+    pub indexes: Indexes,
     /// The access tokens and the audit log.
     pub access: Access,
     /// The uploaded files of user-defined functions.
     pub artifacts: Artifacts,
+    /// Which jobs have written which sinks.
+    pub writers: Writers,
 }
 
 impl State {
@@ -160,6 +174,7 @@ impl State {
         let reply = self.change(now, command);
         self.clock.newest = self.clock.newest.max(now);
         self.stalled.retain(|id| self.snapshots.get(id).is_some_and(|entry| entry.state == SnapshotState::InProgress));
+        self.reconcile_indexes();
         let mut applied = reply?;
         // Any change may have freed capacity for a queued snapshot.
         applied.admitted = self.admit_queued(now);
@@ -192,7 +207,11 @@ impl State {
                 if (self.rules + 1..=rules).contains(&policy::ROTATION_RULES) {
                     self.pin_expired_last_savepoints(now);
                 }
+                let starts_recording = (self.rules + 1..=rules).contains(&writers::WRITER_RULES);
                 self.rules = self.rules.max(rules);
+                if starts_recording {
+                    self.record_existing_writers();
+                }
                 Ok(Applied::default())
             }
             Command::ClocksSetBack => {
@@ -231,6 +250,8 @@ impl State {
             }
             Command::DetachOutput { job } => self.detach_output(now, &job),
             Command::DropTables { job } => self.drop_tables(now, job),
+            Command::SuspendTable { job, table_id, is_suspended: true } => self.suspend_table(job, table_id),
+            Command::SuspendTable { job, table_id, is_suspended: false } => self.resume_table(job, &table_id),
             Command::Rescale { request, job, parallelism } => {
                 self.once(request, |state| state.rescale(job, parallelism))
             }
@@ -267,6 +288,9 @@ impl State {
             Command::CutOff { snapshot, reason } => self.cut_off(&snapshot, reason),
             Command::Artifact(key, change) => self.change_artifact(now, key, change),
             Command::Access(change) => self.change_access(now, *change),
+            Command::ChangeIndexes(command) => {
+                self.once(command.request.clone(), |state| state.change_indexes(*command))
+            }
             Command::Declare(declare) => {
                 let request = declare.request.clone();
                 self.once(request, |state| state.declare(now, *declare))
@@ -326,7 +350,9 @@ impl State {
         self.release_tables(&replaced);
         self.forget_ended_jobs();
         record.output.is_untouched = self.confirms_commits() && !record.committed_sinks().is_empty();
-        self.jobs.insert(record.id.clone(), record);
+        let id = record.id.clone();
+        self.jobs.insert(id.clone(), record);
+        self.record_writer(&id);
         Ok(applied)
     }
 
@@ -348,7 +374,9 @@ impl State {
             for id in entries {
                 self.snapshots.remove(&id);
             }
-            self.jobs.remove(&job);
+            if let Some(record) = self.jobs.remove(&job) {
+                self.record_forgotten_writer(&record);
+            }
         }
     }
 
@@ -378,6 +406,8 @@ impl State {
         if let Some(to) = from.filter(|_| !passed_over.is_empty()) {
             record.fallback = Some(Fallback { at: now, attempt, to, passed_over });
         }
+        // An update may have changed the graph since the last attempt.
+        self.record_writer(&job);
         Ok(Applied { job: Some(job), ..Applied::default() })
     }
 

@@ -1,5 +1,7 @@
 //! The records of the replicated state.
 
+use std::collections::BTreeMap;
+
 use weir_types::Error;
 use weir_types::deployment::{Placement, SplitAssignment};
 use weir_types::graph::JobGraph;
@@ -86,6 +88,8 @@ pub struct JobRecord {
     pub import: Option<JobImport>,
     /// Whether the materialized tables of this ended job were dropped, or now belong to another job.
     pub has_released_tables: bool,
+    /// The snapshot from which each suspended table of a group is read, by the table's id.
+    pub suspended_tables: BTreeMap<String, SnapshotId>,
 }
 
 impl JobRecord {
@@ -124,6 +128,7 @@ impl JobRecord {
             versions: Versions::default(),
             import: None,
             has_released_tables: false,
+            suspended_tables: BTreeMap::new(),
         }
     }
 
@@ -163,6 +168,9 @@ pub struct SourceRecord {
     pub group: Option<ReaderGroup>,
     /// All splits, at the positions where the job begins.
     pub splits: Vec<SplitPosition>,
+    /// For a group of materialized tables: the offset at which each split ended when the source was added. The tables are
+    /// not readable until the job has read that far.
+    pub backlog: std::collections::BTreeMap<String, u64>,
 }
 
 impl SourceRecord {

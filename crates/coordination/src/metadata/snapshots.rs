@@ -176,19 +176,19 @@ impl State {
     /// it has no base and writes all files.
     pub fn base_for(&self, job: &JobId, kind: SnapshotKind, directory: &str) -> Option<SnapshotId> {
         let base = self.base_of_next(job)?;
-        let before = &self.snapshots.get(&base)?.directory;
-        let is_beside = Path::new(before).parent() == Path::new(directory).parent();
-        (is_beside || kind == SnapshotKind::Savepoint).then_some(base)
+        let is_beside = Path::new(&base.directory).parent() == Path::new(directory).parent();
+        (is_beside || kind == SnapshotKind::Savepoint).then(|| base.id.clone())
     }
 
-    /// Returns the base of a job's next incremental checkpoint: its newest completed checkpoint, if that belongs to the
-    /// current attempt and is not known to be damaged. The base is retained until the next checkpoint completes.
-    pub(super) fn base_of_next(&self, job: &JobId) -> Option<SnapshotId> {
-        let record = self.jobs.get(job).filter(|job| job.graph.options.checkpoints_incremental)?;
+    /// Returns the base of a job's next incremental checkpoint: its newest completed checkpoint, unless that is known to
+    /// be damaged. The base is retained until the next checkpoint completes. A subtask builds on it only if it has
+    /// written it or was restored from it.
+    pub(super) fn base_of_next(&self, job: &JobId) -> Option<&SnapshotEntry> {
+        self.jobs.get(job).filter(|job| job.graph.options.checkpoints_incremental)?;
         let (_, newest) = self.snapshots.of_job(job)?.checkpoints.last()?;
-        let entry = self.snapshots.get(newest)?;
-        let damaged = entry.verified.as_ref().is_some_and(|verified| verified.damage.is_some());
-        (entry.attempt == record.attempt && !damaged).then(|| newest.clone())
+        self.snapshots
+            .get(newest)
+            .filter(|entry| entry.verified.as_ref().is_none_or(|verified| verified.damage.is_none()))
     }
 
     /// Returns a snapshot's entry, after checking that it was reserved with this nonce.

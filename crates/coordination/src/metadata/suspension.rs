@@ -148,7 +148,9 @@ impl State {
         self.inherit_undo(&predecessor, &id);
         let versions =
             self.jobs.get(&predecessor).zip(self.jobs.get(&id)).map(|(old, new)| old.versions_after_resume(new));
+        let suspended_tables = self.jobs.get(&predecessor).map(|old| old.suspended_tables.clone());
         if let Some(record) = self.jobs.get_mut(&id) {
+            record.suspended_tables = suspended_tables.unwrap_or_default();
             record.versions = versions.unwrap_or_default();
             record.predecessor = Some(predecessor);
         }

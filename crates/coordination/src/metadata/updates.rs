@@ -36,7 +36,7 @@ use crate::update::apply_cuts;
 /// The progress of an update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UpdateState {
-    /// The savepoint of the old version is being taken.
+    /// The old version is being saved and paused.
     #[default]
     Saving,
     /// The job runs the combined graph.
@@ -100,6 +100,11 @@ pub struct UpdatePlan {
 }
 
 impl UpdatePlan {
+    /// Returns whether the update begins with a savepoint of the old version. A group omits one that would expire at once.
+    pub fn takes_savepoint(&self) -> bool {
+        self.new.graph.options.table_group.is_none() || self.recipe.savepoint_lifetime_ms != Some(0)
+    }
+
     /// Returns the repair that the old version's tables need if the update is abandoned after its switch.
     pub fn undo(&self) -> Option<&Undo> {
         self.recipe.reversal.as_ref()?.undo.as_ref()
@@ -385,7 +390,7 @@ impl JobRecord {
             }
         }
         // Once the savepoint exists, the sources may be paused, so the job restarts even if its graph is unchanged.
-        if update.savepoint.is_some() || update.state != UpdateState::Saving {
+        if update.savepoint.is_some() || !plan.takes_savepoint() || update.state != UpdateState::Saving {
             self.restart_with(&plan.old_with_added_splits(), update);
         }
         update.state = if failure.is_some() { UpdateState::Failed } else { UpdateState::Cancelled };

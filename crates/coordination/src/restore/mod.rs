@@ -92,6 +92,8 @@ pub struct Terms {
     pub claim: ClaimMode,
     /// Whether state that matches no operator is dropped instead of failing the restore.
     pub allow_non_restored_state: bool,
+    /// The operators of statements that the user has removed. Their state is dropped without further consent.
+    pub removed_operators: BTreeSet<OperatorUid>,
     /// Whether the user has brought the snapshot from elsewhere, so that this cluster can have only copies of its streams.
     pub is_foreign: bool,
     /// The reasons known to the catalogue why the snapshot cannot be restored or claimed.
@@ -116,12 +118,21 @@ pub struct Planned {
 /// Plans a restore.
 pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planned {
     let Wanted { graph, tables, sources, extents } = wanted;
-    let Terms { claim, allow_non_restored_state, is_foreign, refused: mut refusals, slots_free, quota } = terms;
+    let Terms {
+        claim,
+        allow_non_restored_state,
+        removed_operators,
+        is_foreign,
+        refused: mut refusals,
+        slots_free,
+        quota,
+    } = terms;
     let chains = graph.chain_of_each();
     let subtasks = |operator: &Operator| chains.get(&operator.id).map_or(0, |(_, parallelism)| parallelism.get());
     let plan = |operator| operator_plan(held, subtasks(operator), &tables, &graph.options.state_migrations, operator);
     let operators: Vec<OperatorPlan> = graph.operators.iter().filter_map(plan).collect();
-    let dropped = dropped(held, graph);
+    let mut dropped = dropped(held, graph);
+    dropped.retain(|state| !removed_operators.contains(&state.uid));
     if !dropped.is_empty() && !allow_non_restored_state {
         refusals.push(not_restored(held, &dropped, &operators));
     }
@@ -144,6 +155,7 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
     refusals.extend(quota.iter().filter_map(over_quota));
     let files = || held.operators.iter().flat_map(|operator| &operator.files);
     let differences = warnings::of_job(held, graph, &operators);
+    refusals.extend(changed_group(graph, &differences).filter(|_| !allow_non_restored_state));
     let plan = RestorePlan {
         snapshot: Lineage {
             entry: held.entry.clone(),
@@ -172,6 +184,17 @@ pub fn plan(held: &SnapshotContents, wanted: Wanted<'_>, terms: Terms) -> Planne
         refusals,
     };
     Planned { differences, plan, sources: begun }
+}
+
+/// Rejects the restore of a group if a table would not have the rows of its query. Nothing could tell its readers so.
+fn changed_group(graph: &JobGraph, differences: &[String]) -> Option<Error> {
+    let group = graph.options.table_group.as_ref()?;
+    let message = format!("group {group} has tables that have been created or altered since the snapshot");
+    let error = Error::new(Code::FailedPrecondition, message).with_detail(differences.first()?.clone());
+    Some(error.with_hint(
+        "Restore the script that `weir snapshots show SNAPSHOT --query` prints, and then repeat the later CREATE and \
+         ALTER statements.",
+    ))
 }
 
 /// Rejects a captured table that continues in its log with the changelog mode `upsert`, if no state has its earlier rows.

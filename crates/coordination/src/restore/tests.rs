@@ -30,11 +30,7 @@ fn part(uid: &str, table: Option<&str>, positions: &[(&str, u64, bool)]) -> Oper
         table: table.to_owned(),
         bytes: 100,
         rows: 10,
-        crc32c: 0,
-        deletes: false,
-        segments: None,
-        live_from: None,
-        blocks: Vec::new(),
+        ..StateFile::default()
     };
     OperatorSnapshot {
         uid: uid.to_owned(),
@@ -112,6 +108,7 @@ fn graph(source: &str, window: &str, parallelism: u32) -> JobGraph {
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
         ignores_update_before: false,
+        lineage: Default::default(),
     });
     let operator = |id: u32, uid: &str, name: &str, spec: OperatorSpec| Operator {
         id: OperatorId(id),
@@ -136,7 +133,7 @@ fn graph(source: &str, window: &str, parallelism: u32) -> JobGraph {
             operator(1, window, "Window", window_spec),
             operator(2, "out", "Sink out", sink),
         ],
-        edges: vec![edge(0, 1, Exchange::Hash { keys: Vec::new() }), edge(1, 2, Exchange::Chained)],
+        edges: vec![edge(0, 1, Exchange::Hash { keys: Vec::new() }), edge(1, 2, Exchange::Chained)].into(),
         expression_version: String::new(),
     }
 }
@@ -149,6 +146,7 @@ fn source(uid: &str, positions: &[(&str, u64, bool)]) -> SourceRecord {
         parallelism: Parallelism::ONE,
         group: Some(ReaderGroup { name: GroupName::new("g").unwrap(), stream: "a/b".parse().unwrap() }),
         splits: splits(positions),
+        backlog: Default::default(),
     }
 }
 

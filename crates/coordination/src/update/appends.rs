@@ -55,9 +55,10 @@ pub(super) fn check(input: &UpdateInput<'_>, old: &Operator, new: &Operator) -> 
 }
 
 /// Rejects a rebuild that would read a new operand of a `UNION ALL` before an append-only sink. The sink receives only the
-/// results that follow the switch, so it would lack those of all the operand's earlier rows.
+/// results that follow the switch, so it would lack those of all the operand's earlier rows. An operand that a rollback
+/// restores is new as well, because the sink has not received the rows that have arrived since its removal.
 pub(super) fn check_added_operands(input: &UpdateInput<'_>, combined: &JobVersion, sinks: &SinkPlan) -> Result<()> {
-    if input.is_from_now() || input.is_rollback {
+    if input.accepts_partial() {
         return Ok(());
     }
     let old_graph = &input.job.graph;
@@ -67,16 +68,17 @@ pub(super) fn check_added_operands(input: &UpdateInput<'_>, combined: &JobVersio
     };
     for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
         let Some(old_sink) = find(old_graph, uid(sink)) else { continue };
-        // A table that replaces another one is expected to have the rows that the sink has already received.
-        let is_removed =
-            |source: &SourceRecord| reads(old_graph, old_sink, source) && !reads(input.graph, sink, source);
-        if sinks.effect(sink.id) != SinkEffect::Continued || input.job.sources.iter().any(is_removed) {
-            continue;
-        }
         // The past rows of a joined table, or of a closed window, belong to results that have been written.
         let combines_rows = |operator: &Operator| matches!(operator.spec, OperatorSpec::Join(_)) || delays(operator);
-        let feeders = upstream(input.graph, sink.id, combines_rows);
-        if let Some(SourceSpec { table, .. }) = feeders.into_iter().filter(is_added_and_shadowed).find_map(scan) {
+        let mut operands = upstream(input.graph, sink.id, combines_rows);
+        operands.retain(|operator| scan(operator).is_some());
+        // A table that replaces all input of the sink is expected to have the rows that the sink has already received.
+        let is_replacement = operands.len() == 1
+            && input.job.sources.iter().all(|old| !reads(old_graph, old_sink, old) || !reads(input.graph, sink, old));
+        if sinks.effect(sink.id) != SinkEffect::Continued || is_replacement {
+            continue;
+        }
+        if let Some(SourceSpec { table, .. }) = operands.into_iter().filter(is_added_and_shadowed).find_map(scan) {
             return Err(obstacle(format!(
                 "the rebuild would read the past rows of table {table} without writing their results to {}",
                 sink.name
@@ -159,7 +161,7 @@ pub(super) fn check_pending_results(
     let old_graph = &input.job.graph;
     for Sink { operator: sink, .. } in Sink::all(input.graph).filter(|sink| sink.storage() != SinkStorage::Discarded) {
         let is_corrected = matches!(sinks.effect(sink.id), SinkEffect::Corrected | SinkEffect::Rewritten);
-        let Some(old_sink) = find(old_graph, uid(sink)).filter(|_| input.is_from_now() && !is_corrected) else {
+        let Some(old_sink) = find(old_graph, uid(sink)).filter(|_| input.accepts_partial() && !is_corrected) else {
             continue;
         };
         let mut waiting = upstream(input.graph, sink.id, |_| false);

@@ -45,6 +45,7 @@ pub(super) fn carry_over(input: &UpdateInput<'_>, graph: JobGraph) -> Result<Job
         if let Some(old) = record(&input.job.sources, &source.uid).and_then(|old| Source::new(&input.job.graph, old)) {
             source.splits = continued_splits(input, old, new)?;
             source.group.clone_from(&old.record.group);
+            source.backlog.clone_from(&old.record.backlog);
         } else {
             check_start(input, new)?;
             if source.group.as_ref().map(|group| group.name.as_str()) != new.spec.connector.text("group") {
@@ -79,7 +80,7 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
     // A table that is being read no longer needs its start.
     let [before, after] = [old, new].map(|source| {
         let mut range = source.spec.connector.options_affecting(&[OptionEffect::Range]);
-        range.retain(|key, _| !(input.is_from_now() && key.starts_with(START_OPTIONS)));
+        range.retain(|key, _| !(input.accepts_partial() && key.starts_with(START_OPTIONS)));
         range.retain(|key, _| source.spec.connector.non_default(key).is_some());
         range
     });
@@ -96,10 +97,10 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
         return Ok(splits);
     }
     let listed = new.splits();
-    if input.is_from_now() {
+    if input.accepts_partial() {
         splits.retain(|split| listed.contains_key(&split.split));
     }
-    let needs_proof = relation == TableRelation::Unknown && !input.is_from_now();
+    let needs_proof = relation == TableRelation::Unknown && !input.accepts_partial();
     for split in &splits {
         let fits =
             |new: &&SplitPosition| !split.context.is_other_log(&new.context) && (!needs_proof || is_same(split, new));
@@ -120,7 +121,7 @@ fn continued_splits(input: &UpdateInput<'_>, old: Source<'_>, new: Source<'_>) -
         let extent = input.extents.get(&new.record.uid).and_then(|extents| extents.get(&split.split));
         let has_backlog = extent.is_none_or(|extent| extent.end > split.offset);
         if has_backlog
-            && !input.is_from_now()
+            && !input.accepts_partial()
             && input.graph.downstream(new.operator.id).into_iter().any(|consumer| consumer.spec.is_timed())
         {
             return Err(obstacle(format!("the past records of split {} of table {table} would be late", split.split)));
@@ -148,7 +149,7 @@ fn check_start(input: &UpdateInput<'_>, new: Source<'_>) -> Result<()> {
     let listed = new.splits();
     for old in input.job.sources.iter().filter_map(|source| Source::new(&input.job.graph, source)) {
         let relation = input.identities.relation(&old.spec.connector, &new.spec.connector);
-        if relation == TableRelation::Different || input.is_from_now() {
+        if relation == TableRelation::Different || input.accepts_partial() {
             continue;
         }
         let starts = input.histories.get(&old.record.uid).and_then(|history| history.starts.as_ref());

@@ -139,7 +139,7 @@ impl FormerSources<'_> {
                 continue;
             }
             let could_retract = is_stateful(consumer) && !input.graph.changelog(source.id).is_inserts();
-            if !input.is_from_now() || could_retract {
+            if !input.accepts_partial() || could_retract {
                 return Err(obstacle(format!(
                     "{} needs the past records of table {table}, which other results have from an earlier version",
                     consumer.name

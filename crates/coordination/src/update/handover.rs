@@ -7,12 +7,13 @@ use weir_types::Result;
 use weir_types::deployment::Restore;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec};
 use weir_types::ids::OperatorUid;
+use weir_types::migration::stored_uid;
 use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
-use weir_types::update::{Handover, PathGraph, ShadowRole, SinkCorrection, UpdateRecipe};
+use weir_types::update::{Handover, PathGraph, ShadowRole, SinkCorrection, UpdateRecipe, is_seeding};
 
-use super::operators::{find, uid};
-use super::{copies, listings, resync};
+use super::operators::{find, is_stateful, uid, upstream};
+use super::{copies, has_reached, resync};
 use crate::metadata::{JobRecord, State, UpdatePlan, UpdateState};
 use crate::restore::{Prepared, lay_out};
 
@@ -21,12 +22,15 @@ fn splits<'a>(sources: &'a [SourcePositions], uid: &str) -> BTreeMap<&'a str, &'
     splits.map(|split| (split.split.as_str(), split)).collect()
 }
 
-/// Returns whether every shadow source has read exactly the input of the old version, has copied its table, or has
-/// reached its goal.
+/// Returns whether every shadow source has read exactly the input of the old version, or has copied its table, and
+/// whether every source has reached its goal.
 pub(crate) fn is_caught_up(plan: &UpdatePlan, sources: &[SourcePositions]) -> bool {
     sources.iter().all(|source| {
-        let Some((_, original)) = ShadowRole::parse(&source.uid) else { return true };
         let own = splits(sources, &source.uid);
+        let mut goals = plan.recipe.goals.iter().filter(|(uid, ..)| *uid == source.uid);
+        let has_met_goals =
+            goals.all(|(_, name, goal)| own.get(name.as_str()).is_some_and(|own| has_reached(own, *goal)));
+        let Some((_, original)) = ShadowRole::parse(&source.uid) else { return has_met_goals };
         if let Some(kind) = plan.combined.as_ref().and_then(|combined| copies::connector(&combined.graph, &source.uid))
         {
             let is_halted = plan.combined.iter().filter_map(|both| find(&both.graph, original)).any(resync::is_halted);
@@ -36,13 +40,7 @@ pub(crate) fn is_caught_up(plan: &UpdatePlan, sources: &[SourcePositions]) -> bo
         let follows = splits(sources, original)
             .into_iter()
             .all(|(name, old)| own.get(name).is_some_and(|own| own.offset == old.offset));
-        let mut goals = plan.recipe.goals.iter().filter(|(uid, ..)| *uid == source.uid);
-        follows
-            && goals.all(|(_, name, goal)| {
-                own.get(name.as_str()).is_some_and(|own| {
-                    own.finished || own.offset >= *goal || (*goal == u64::MAX && listings::has_caught_up(own))
-                })
-            })
+        follows && has_met_goals
     })
 }
 
@@ -97,19 +95,24 @@ fn renamed(parts: &[OperatorSnapshot], from: &str, to: &str) -> Vec<OperatorSnap
         .collect()
 }
 
-/// Prepares an attempt that starts from the checkpoint at which an update changed the job's graph.
+/// Prepares an attempt that starts from the checkpoint at which an update changed the job's graph, or from a later one whose
+/// shadows are incomplete.
 pub(crate) fn lay_out_handover(
     job: &JobRecord,
     plan: &UpdatePlan,
     mut restore: Restore,
     taken_at: Millis,
 ) -> Result<Prepared> {
+    if is_seeding(&restore.operators) {
+        restore.operators.retain(|part| ShadowRole::parse(&part.uid).is_none());
+    }
     let parts = restore.operators.clone();
     let mut job = Cow::Borrowed(job);
     restore.migrations = job.graph.options.state_migrations.clone();
     let mut handover = Handover {
         previous: plan.old.graph.clone(),
         seeded_edges: Vec::new(),
+        seeds_in_background: false,
         corrections: Vec::new(),
         abandoned: None,
         holds_sources: false,
@@ -117,6 +120,7 @@ pub(crate) fn lay_out_handover(
     };
     if job.update_state() == Some(UpdateState::Rebuilding) {
         handover.seeded_edges.clone_from(&plan.recipe.seeded_edges);
+        handover.seeds_in_background = plan.recipe.seeds_in_background;
         if let Some(saved) = &plan.recipe.saved_state {
             let shadows = saved.operators.iter().map(|uid| ShadowRole::Next.uid(uid));
             restore.other_directories = shadows.map(|shadow| (shadow, saved.directory.clone())).collect();
@@ -129,7 +133,9 @@ pub(crate) fn lay_out_handover(
         handover.holds_sources = plan.recipe.holds_sources;
         if let Some(combined) = &plan.combined {
             handover.previous = combined.graph.clone();
-            restore.operators = promote_shadows(&job.graph, &parts);
+            restore.operators = promote_shadows(&job.graph, &combined.graph, &parts);
+        } else {
+            handover.seeded_edges.clone_from(&plan.recipe.seeded_edges);
         }
         // The plan has removed the splits of the topics that a table no longer reads.
         for source in &job.sources {
@@ -167,12 +173,16 @@ pub(crate) fn add_undo(prepared: &mut Prepared, plan: &UpdatePlan, parts: &[Oper
     let handover = Handover {
         previous: plan.combined.as_ref().unwrap_or(&plan.old).graph.clone(),
         seeded_edges: Vec::new(),
+        seeds_in_background: false,
         corrections: undo.corrections.clone(),
         abandoned: Some(plan.new.graph.clone()),
         holds_sources: false,
         taken_at,
     };
-    let new_parts = if plan.combined.is_some() { promote_shadows(&plan.new.graph, parts) } else { parts.to_vec() };
+    let new_parts = plan
+        .combined
+        .as_ref()
+        .map_or_else(|| parts.to_vec(), |combined| promote_shadows(&plan.new.graph, &combined.graph, parts));
     restore.operators.extend(origin_state(&handover, PathGraph::Previous, parts));
     restore.operators.extend(origin_state(&handover, PathGraph::Abandoned, &new_parts));
     for origin in origins(&handover, PathGraph::Abandoned) {
@@ -196,14 +206,25 @@ fn origin_state(handover: &Handover, graph: PathGraph, parts: &[OperatorSnapshot
     origins(handover, graph).flat_map(|origin| renamed(parts, uid(origin), &graph.state_uid(uid(origin)))).collect()
 }
 
-/// Gives each operator of the new graph the state of its shadow. A sink, or a source without a shadow, keeps its own.
-fn promote_shadows(graph: &JobGraph, parts: &[OperatorSnapshot]) -> Vec<OperatorSnapshot> {
-    let mut promoted = Vec::new();
+/// Gives each operator of the new graph the state of its shadow in `combined`. An operator without a shadow keeps its own,
+/// and so does a source that feeds such an operator.
+fn promote_shadows(graph: &JobGraph, combined: &JobGraph, parts: &[OperatorSnapshot]) -> Vec<OperatorSnapshot> {
+    let shadowed: BTreeSet<&str> =
+        combined.operators.iter().filter_map(|shadow| Some(ShadowRole::parse(uid(shadow))?.1)).collect();
+    let mut kept = BTreeSet::new();
+    for operator in graph.operators.iter().filter(|operator| is_stateful(operator) && !shadowed.contains(uid(operator)))
+    {
+        kept.extend(operator.uid.as_ref().and_then(|uid| stored_uid(&graph.options.state_migrations, uid)));
+        let sources = upstream(graph, operator.id, is_stateful).into_iter().filter(|feeder| feeder.spec.inputs() == 0);
+        kept.extend(sources.filter_map(|source| source.uid.as_ref()));
+    }
+    let mut promoted: Vec<_> = parts.iter().filter(|part| kept.contains(&part.uid)).cloned().collect();
     for operator in &graph.operators {
-        let own = uid(operator);
+        let Some(own) = &operator.uid else { continue };
         let candidates = match operator.spec {
-            OperatorSpec::Source(_) => vec![ShadowRole::Replay.uid(own), ShadowRole::Next.uid(own), own.to_owned()],
-            OperatorSpec::Sink(_) => vec![own.to_owned()],
+            OperatorSpec::Source(_) if kept.contains(own) => continue,
+            OperatorSpec::Source(_) => vec![ShadowRole::Replay.uid(own), ShadowRole::Next.uid(own), own.clone()],
+            OperatorSpec::Sink(_) => vec![own.clone()],
             _ => vec![ShadowRole::Next.uid(own)],
         };
         promoted.extend(

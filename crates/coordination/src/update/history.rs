@@ -1,8 +1,8 @@
 //! Tracks the ways in which a job's output differs from that of its current script, from one update to the next.
 
 use weir_types::changelog::Takes;
-use weir_types::connector::{SinkStorage, TableRelation};
-use weir_types::graph::Operator;
+use weir_types::connector::{SinkStorage, TableIdentity, TableRelation};
+use weir_types::graph::{JobGraph, Operator};
 use weir_types::ids::BarrierId;
 use weir_types::migration::StateVerdict;
 use weir_types::update::{OutputHistory, PartialResult};
@@ -17,10 +17,11 @@ use super::sources::lineage;
 use crate::metadata::{JobRecord, State};
 
 /// Returns the history that the last switch of a job, or of a job that it was restored from, has left, with the results
-/// that resumes have made partial since.
+/// that resumes have made partial since, and the sinks that they have removed.
 pub fn output_history(state: &State, job: &JobRecord) -> OutputHistory {
     let mut history = OutputHistory::default();
     let mut of_resumes = Vec::new();
+    let mut removed = Vec::new();
     for job in lineage(state, job) {
         if let Some(update) = &job.update
             && (update.version_barrier > BarrierId(0) || update.history.output != history)
@@ -29,9 +30,29 @@ pub fn output_history(state: &State, job: &JobRecord) -> OutputHistory {
             break;
         }
         of_resumes.extend(job.restore.iter().flat_map(|restore| &restore.partial).cloned());
+        removed.extend(sinks_removed_by_restore(state, job));
     }
     history.partial.extend(of_resumes);
+    for table in removed {
+        if !history.former_sinks.contains(&table) {
+            history.former_sinks.push(table);
+        }
+    }
     history
+}
+
+/// Returns the tables that a job does not write, although the job from whose snapshot it has started did.
+fn sinks_removed_by_restore(state: &State, job: &JobRecord) -> Vec<TableIdentity> {
+    let Some(origin) = lineage(state, job).nth(1) else { return Vec::new() };
+    let identity = |graph: &JobGraph, sink: Sink<'_>| {
+        graph.recorded_identity(sink.uid()).unwrap_or_else(|| sink.spec.connector.kind.identity(&sink.spec.connector))
+    };
+    let kept: Vec<_> = Sink::all(&job.graph).map(|sink| identity(&job.graph, sink)).collect();
+    let dead_letters = origin.graph.dead_letter_operators();
+    let has_results =
+        |sink: &Sink<'_>| sink.storage() == SinkStorage::Stored && !dead_letters.contains(&sink.operator.id);
+    let written = Sink::all(&origin.graph).filter(has_results).map(|sink| identity(&origin.graph, sink));
+    written.filter(|table| kept.iter().all(|other| table.relation(other) == TableRelation::Different)).collect()
 }
 
 /// Returns whether an exact update would give an operator the partial state of another statement that remains.
@@ -42,7 +63,7 @@ pub(super) fn takes_partial_twin(input: &UpdateInput<'_>, operator: &Operator) -
     };
     let is_sink = |consumer: &&Operator| Sink::all(input.graph).any(|sink| sink.uid() == uid(consumer));
     let twin_sinks: Vec<_> = input.job.graph.downstream(twin.id).into_iter().filter(is_sink).map(uid).collect();
-    !input.is_from_now()
+    !input.accepts_partial()
         && !twin_sinks.is_empty()
         && !input.graph.downstream(operator.id).into_iter().any(|consumer| twin_sinks.contains(&uid(consumer)))
 }

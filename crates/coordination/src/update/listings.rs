@@ -20,7 +20,7 @@ pub(super) fn replay_start(
     let old = ListingState::of(newest).unwrap_or_default();
     let start =
         ListingState { root: old.root.clone(), barrier: old.barrier, job: old.job, skipped, ..ListingState::default() };
-    if FileEnd::latest(old.lost, old.missing).is_some_and(|end| !start.skips(end))
+    if FileEnd::latest(old.lost, old.missing).is_some_and(|end| !start.tolerates_loss(end))
         || start.starts_within_resumed_file(&old)
     {
         return Err(obstacle(format!(

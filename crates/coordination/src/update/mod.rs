@@ -5,10 +5,13 @@
 //! the sinks that are partial, or the update is rejected.
 
 mod appends;
+mod backlog;
+mod changelogs;
 mod continuation;
 mod copies;
 mod dead_letters;
 mod former_sources;
+mod group;
 mod handover;
 mod history;
 mod listings;
@@ -28,12 +31,14 @@ mod sinks;
 mod sources;
 mod state_reuse;
 mod steps;
+mod strategy;
 mod time_index;
 mod unexpired;
 mod verification;
 mod window_cuts;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 
 use weir_types::connector::{SinkStorage, TableIdentities, TableRelation};
 use weir_types::graph::{ConnectorSpec, JobGraph, ScalarExpr};
@@ -43,23 +48,27 @@ use weir_types::output::CommittedSink;
 use weir_types::update::{OutputHistory, PartialResult, ShadowRole, UpdateRecipe, WindowChange};
 use weir_types::{Code, Error, Result};
 
-use crate::metadata::{JobRecord, JobVersion, SnapshotEntry, SourceRecord, UpdateStep};
+use crate::metadata::{JobRecord, JobVersion, SourceRecord, UpdateStep};
 use crate::restore::Extent;
+pub use backlog::backlog;
+pub(crate) use backlog::has_reached;
 use dead_letters::DeadLetterWriters;
 use former_sources::FormerSources;
+pub use group::StoredRowCounts;
+pub(crate) use group::stored_rows;
 pub use handover::progress;
 pub(crate) use handover::{add_undo, are_removed_sorts_empty, has_equal_event_times, is_caught_up, lay_out_handover};
 pub use history::output_history;
 pub use results::retracts_old_rows;
 pub use resync::{Resync, halted_sources, is_inherent_rejection};
 pub use resync_schedule::{Drift, ResyncSchedule};
-pub use returning_sources::with_former_starts;
 pub use rollback::interrupted_captures;
 use shadow::Branch;
 use sink_table::{Sink, SinkTable};
 use sinks::{SinkEffect, SinkPlan};
 pub use sources::{Compaction, SourceHistory, source_histories};
 use state_reuse::StateReuse;
+pub use strategy::{RollbackSavepoint, Strategy, UpdateCommand, plan};
 pub use time_index::TimeIndex;
 pub use verification::{checked_targets, target_query};
 pub use window_cuts::defer_window_changes;
@@ -67,32 +76,22 @@ pub(crate) use window_cuts::{apply_cuts, choose_cuts};
 
 /// The beginning of the message with which an update is rejected.
 const OBSTACLE: &str = "the update cannot produce exact results: ";
+const HINT: &str = "The job is unchanged. Undo this part of the edit; or run the script as a new job with new sinks; or accept \
+    results that differ, with `weir stop` and `weir run -s SAVEPOINT -n`.";
 
 /// The facts from which an update is planned.
 #[derive(Debug)]
-pub struct UpdateInput<'a> {
+pub struct UpdateFacts<'a> {
     /// The running job.
     pub job: &'a JobRecord,
     /// The update's number.
     pub number: u32,
-    /// Whether the new version is the one that preceded the running one.
-    pub is_rollback: bool,
-    /// Whether a rollback may fill an upsert table again, although that leaves the keys which have left the results meanwhile.
-    pub accepts_stale_keys: bool,
-    /// The choices, if the update is a resync. The graph of `job` then has halted sources.
-    pub resync: Option<Resync>,
-    /// The savepoint of that version, if the state that must be rebuilt starts from it instead of the first input.
-    pub savepoint: Option<SnapshotEntry>,
     /// The graph of the new script, after [`defer_window_changes`].
     pub graph: &'a JobGraph,
     /// The result of [`defer_window_changes`].
     pub window_changes: Vec<WindowChange>,
     /// The sources that a new job with that graph would have.
-    pub sources: &'a [SourceRecord],
-    /// The comparison of both graphs.
-    pub comparison: &'a PlanComparison,
-    /// The tolerance of that comparison.
-    pub tolerance: Tolerance,
+    pub fresh_sources: &'a [SourceRecord],
     /// The timing of each new sink.
     pub timings: BTreeMap<OperatorUid, SinkTiming>,
     /// The external data of the tables of both versions.
@@ -107,15 +106,36 @@ pub struct UpdateInput<'a> {
     pub compactions: BTreeMap<OperatorUid, Compaction>,
     /// The past positions from which windows can be rebuilt.
     pub time_index: TimeIndex,
+    /// The sizes of the operators, if the job is a group.
+    pub stored_rows: StoredRowCounts,
     /// Returns the name of the column if an expression is a plain column reference.
     pub column_name: fn(&ScalarExpr) -> Option<String>,
     /// Returns whether an expression can have another value when it is evaluated again.
     pub is_volatile: fn(&ScalarExpr) -> bool,
 }
 
+/// The facts as one strategy sees them.
+struct UpdateInput<'a> {
+    facts: &'a UpdateFacts<'a>,
+    strategy: Strategy<'a>,
+    /// The comparison of both graphs, with the strategy's tolerance.
+    comparison: &'a PlanComparison,
+    /// The sources of the new graph, at the positions from which a table that the job does not read starts.
+    sources: &'a [SourceRecord],
+}
+
+impl<'a> Deref for UpdateInput<'a> {
+    type Target = UpdateFacts<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        self.facts
+    }
+}
+
 impl UpdateInput<'_> {
-    fn is_from_now(&self) -> bool {
-        self.tolerance == Tolerance::FromNow
+    /// Returns whether state and sinks may lack the effect of the edit on earlier rows.
+    fn accepts_partial(&self) -> bool {
+        self.strategy.tolerance == Tolerance::FromNow
     }
 
     /// Returns whether an operator is added or removed, or its results change.
@@ -158,11 +178,17 @@ pub struct UpdateDesign {
     pub steps: Vec<UpdateStep>,
 }
 
-/// Plans an update.
-///
-/// # Errors
-/// `FAILED_PRECONDITION` if the results would not be exact. The error names the obstacle, the changes and the choices.
-pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
+impl UpdateDesign {
+    /// Returns whether the rebuild reads input again, and not only stored rows.
+    pub fn replays_input(&self) -> bool {
+        let is_shadow = |source: &SourceRecord| weir_types::update::ShadowRole::parse(&source.uid).is_some();
+        self.combined
+            .as_ref()
+            .is_some_and(|both| !self.recipe.seeds_in_background || both.sources.iter().any(is_shadow))
+    }
+}
+
+fn plan_with(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
     for graph in [&input.job.graph, input.graph] {
         if graph.is_query() || CommittedSink::of(graph).iter().any(CommittedSink::overwrites) {
             return Err(Error::new(
@@ -179,6 +205,10 @@ pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         )
         .with_hint("Pass the job's whole script, including its INSERT INTO statements."));
     }
+    changelogs::check(input)?;
+    if group::applies(input) {
+        return group::design(input).map_err(|error| with_changes(input, error, group::HINT));
+    }
     // A whole replay is simpler, and also repairs partial state, so stored rows replace it only if it is not possible.
     let mut designed = design(input, StateReuse::default());
     for reuse in state_reuse::alternatives(input) {
@@ -187,15 +217,12 @@ pub fn plan(input: &UpdateInput<'_>) -> Result<UpdateDesign> {
         designed =
             designed.or_else(|first| design(input, reuse).map_err(|last| if is_approximate { last } else { first }));
     }
-    if input.resync.is_some() {
-        return designed.map_err(resync::rejection);
-    }
-    designed.map_err(|error| {
-        error.with_detail(steps::changes(input)).with_hint(
-            "The job is unchanged. Undo this part of the edit; or run the script as a new job with new sinks; or accept results \
-             that differ, with `weir stop` and `weir run -s SAVEPOINT -n`.",
-        )
-    })
+    designed.map_err(|error| with_changes(input, error, HINT))
+}
+
+/// Adds the edits to a rejection. A resync has none.
+fn with_changes(input: &UpdateInput<'_>, error: Error, hint: &str) -> Error {
+    if input.strategy.resync.is_some() { error } else { error.with_detail(steps::changes(input)).with_hint(hint) }
 }
 
 fn only_prints(graph: &JobGraph) -> bool {
@@ -208,7 +235,7 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
     next.kept_inputs = reuse.kept_inputs;
     next.is_approximate = reuse.is_approximate;
     let mut past = Branch::new(&input.job.graph, ShadowRole::Past);
-    if input.resync.is_some() {
+    if input.strategy.resync.is_some() {
         past.graph.operators.clear();
         past.graph.edges.clear();
     }
@@ -220,9 +247,9 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
             next.rebuilt.insert(operator.id);
         }
     }
-    if input.is_from_now() {
+    if input.accepts_partial() {
         // Such an edit has no collectors, so its sinks can depend on the final extent of the rebuild.
-        next.settle_rebuild(input.savepoint.is_some());
+        next.settle_rebuild(input.strategy.savepoint.is_some());
     }
     let mut recipe = UpdateRecipe::default();
     let tables = SinkTable::all(input);
@@ -259,7 +286,7 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
         }
         recipe.saved_state = rollback::saved_state(input, &next)?;
         let starts = rollback::replay_starts(input, &next)?;
-        let version = sources::combine(input, both, &starts, &mut recipe)?;
+        let version = sources::combine(input, both, &starts, &BTreeSet::new(), &mut recipe)?;
         appends::check_added_operands(input, &version, &sinks)?;
         combined = Some(version);
     }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use weir_types::graph::{AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, ScalarExpr};
+use weir_types::graph::{
+    AggregateFunction, JobGraph, JoinKind, Operator, OperatorSpec, RankSpec, RowChanges, ScalarExpr,
+};
 use weir_types::ids::OperatorId;
 use weir_types::update::ShadowRole;
 
@@ -31,9 +33,15 @@ pub(super) fn needs_history(operator: &Operator) -> bool {
             OperatorSpec::GroupAggregate(group) => {
                 group.aggregates.iter().any(|call| matches!(call.function, FirstValue | LastValue | ArrayAgg))
             }
-            OperatorSpec::Rank(rank) => rank.order.is_empty(),
+            OperatorSpec::Rank(rank) => rank.order.is_empty() && !has_row_per_key(rank),
+            OperatorSpec::Conversion(_) => true,
             _ => false,
         }
+}
+
+/// Returns whether the input of a rank has at most one row for each of its keys, so that their order does not matter.
+fn has_row_per_key(rank: &RankSpec) -> bool {
+    matches!(&rank.input, RowChanges::Upserts(key) if key.iter().all(|column| rank.keys.contains(column)))
 }
 
 /// Returns whether the operator needs the earlier versions of updated rows, and not only the newest row of each key.

@@ -15,7 +15,7 @@ use crate::metadata::SourceRecord;
 
 /// Checks the tables and topics that an edit adds. An exact update rebuilds the state that such input reaches.
 pub(super) fn check(input: &UpdateInput<'_>, next: &Branch) -> Result<()> {
-    if !input.is_from_now() {
+    if !input.accepts_partial() {
         return Ok(());
     }
     let old_graph = &input.job.graph;

@@ -23,7 +23,7 @@ use super::results::{Origins, collect};
 use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sources::{record, scan};
-use super::{OBSTACLE, UpdateDesign, UpdateInput, obstacle};
+use super::{OBSTACLE, UpdateDesign, UpdateInput, group, obstacle};
 use crate::metadata::{JobVersion, SourceRecord};
 
 /// The end of the uid of the scan that reads a sink's table.
@@ -58,8 +58,10 @@ impl Resync {
             return Err(Error::invalid(format!("job {} has no CDC table {unknown}", graph.name))
                 .with_hint(format!("Its CDC tables are: {}.", Vec::from_iter(names).join(", "))));
         }
-        // Every commit must show one state of the database, so no table can advance without the others.
-        let halts_all = tables.is_empty() || !CommittedSink::of(graph).is_empty();
+        // Every commit, and every refresh of a group, must show one state of the database, so no table can advance without
+        // the others.
+        let halts_all =
+            tables.is_empty() || !CommittedSink::of(graph).is_empty() || graph.options.table_group.is_some();
         let is_wanted = |spec: &SourceSpec| halts_all || spec.connector.is_halted() || tables.contains(&spec.table);
         let wanted = graph.operators.iter().filter(|operator| captured(operator).is_some_and(is_wanted));
         let mut halted: BTreeSet<OperatorId> = wanted.map(|operator| operator.id).collect();
@@ -125,7 +127,7 @@ pub(super) fn endless_sources<'g>(
 
 /// Returns, for each source whose rows reach an operator of the new version, whether a resync copies it.
 pub(super) fn copied_origins(input: &UpdateInput<'_>, id: OperatorId) -> Vec<bool> {
-    if input.resync.is_none() {
+    if input.strategy.resync.is_none() {
         return vec![false];
     }
     let feeders = upstream(input.graph, id, |_| false).into_iter().chain(input.graph.operator(id));
@@ -141,7 +143,9 @@ pub(super) fn stored_rows(
     past: &mut Branch,
 ) -> Result<Option<StoredRows>> {
     let graph = &input.job.graph;
-    let Some(resync) = input.resync.filter(|resync| resync.reads_back(graph, &table.old)) else { return Ok(None) };
+    let Some(resync) = input.strategy.resync.filter(|resync| resync.reads_back(graph, &table.old)) else {
+        return Ok(None);
+    };
     let sink = table.old[0];
     let name = &sink.operator.name;
     let from = OperatorId(past.graph.operators.last().map_or(0, |last| last.id.0 + 1));
@@ -207,6 +211,7 @@ pub(super) fn scan_record(input: &UpdateInput<'_>, original: &str) -> Option<Sou
         parallelism: Parallelism::ONE,
         group: None,
         splits: vec![split],
+        backlog: Default::default(),
     })
 }
 
@@ -226,7 +231,7 @@ impl UpdateDesign {
 
 /// Checks that a resync replaces every halted source and prunes every table that it should, and completes its recipe.
 pub(super) fn finish(input: &UpdateInput<'_>, combined: Option<&JobVersion>, recipe: &mut UpdateRecipe) -> Result<()> {
-    let Some(resync) = input.resync else { return Ok(()) };
+    let Some(resync) = input.strategy.resync else { return Ok(()) };
     let halted = halted_sources(&input.job.graph);
     for source in input.sources.iter().filter(|source| halted.contains(&source.uid)) {
         if combined.is_none_or(|combined| record(&combined.sources, &ShadowRole::Replay.uid(&source.uid)).is_none()) {
@@ -251,10 +256,13 @@ pub(super) fn finish(input: &UpdateInput<'_>, combined: Option<&JobVersion>, rec
 }
 
 /// Words the rejection of an update for a resync.
-pub(super) fn rejection(error: Error) -> Error {
-    let Some(reason) = error.message.strip_prefix(OBSTACLE) else { return error };
-    let message = format!("{IMPOSSIBLE}{reason}");
-    Error { message, ..error }.with_hint("Empty the job's targets, and submit it without a snapshot.")
+pub(super) fn rejection(error: Error, is_group: bool) -> Error {
+    let error = match error.message.strip_prefix(OBSTACLE) {
+        Some(reason) => Error { message: format!("{IMPOSSIBLE}{reason}"), ..error }
+            .with_hint("Empty the job's targets, and submit it without a snapshot."),
+        None => error,
+    };
+    if is_group { error.with_hint(group::RESYNC_HINT) } else { error }
 }
 
 /// Returns whether a resync was rejected because of the job's query or sinks, and not the state of its database.

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use weir_types::Error;
 use weir_types::error::Facts;
-use weir_types::graph::OperatorSpec;
 use weir_types::ids::OperatorId;
 use weir_types::time::Millis;
+use weir_types::{Code, Error};
 
+use super::sources::scan;
 use crate::leader::JobCounters;
 use crate::metadata::{JobRecord, UpdateState};
 
@@ -36,6 +36,8 @@ pub struct Drift {
     pub suspected: Vec<String>,
     /// The first warning about a table that is possibly out of sync.
     pub suspicion: Option<Error>,
+    /// The replicated tables whose sinks have failed and discard their rows, with the causes.
+    pub failed: BTreeMap<String, Error>,
     /// Whether the job replicates a database whose tables differ from those of its plan.
     pub has_schema_change: bool,
 }
@@ -45,10 +47,20 @@ impl Drift {
     pub fn of(job: &JobRecord, counters: &JobCounters) -> Self {
         let mut drift = Self::default();
         for progress in counters.values().filter(|progress| progress.subtask.attempt == job.attempt) {
-            let has =
-                |wanted: Facts| progress.warnings.iter().find(|warning| warning.facts.as_deref() == Some(&wanted));
-            let head = job.graph.operator(OperatorId(progress.subtask.chain.0));
-            let Some(OperatorSpec::Source(scan)) = head.map(|head| &head.spec) else { continue };
+            let head = OperatorId(progress.subtask.chain.0);
+            let is_loss = |warning: &Error| {
+                warning.code == Code::OutputLost && warning.facts.as_deref() == Some(&Facts::OutOfSync)
+            };
+            if let Some(loss) = progress.warnings.iter().find(|warning| is_loss(warning)) {
+                // A job that was resumed for a resync repairs such a table.
+                let scans = job.graph.ending_in(head).into_iter().filter_map(scan);
+                let tables = scans.filter(|scan| !scan.connector.is_halted());
+                drift.failed.extend(tables.map(|scan| (scan.table.clone(), loss.clone())));
+            }
+            let has = |wanted: Facts| {
+                progress.warnings.iter().find(|warning| warning.facts.as_deref() == Some(&wanted) && !is_loss(warning))
+            };
+            let Some(scan) = job.graph.operator(head).and_then(scan) else { continue };
             if let Some(cause) = has(Facts::OutOfSync) {
                 drift.halted.push(scan.table.clone());
                 drift.cause.get_or_insert_with(|| cause.clone());
@@ -64,7 +76,11 @@ impl Drift {
 
     /// Returns the reason why the job's results may differ from the query over its tables.
     pub fn into_warning(self) -> Option<Error> {
-        self.cause.or(self.suspicion)
+        let failure = |(table, cause): (String, Error)| Error {
+            message: format!("table {table} is not being written: {}", cause.message),
+            ..cause
+        };
+        self.failed.into_iter().next().map(failure).or(self.cause).or(self.suspicion)
     }
 }
 
@@ -101,11 +117,9 @@ impl ResyncSchedule {
     pub fn start(&mut self, now: Millis, number: u32, drift: &Drift) -> Option<Vec<String>> {
         let suspects = if now >= self.suspected_due { self.due_suspects(now, drift) } else { Vec::new() };
         let tables = [drift.halted.as_slice(), &suspects].concat();
-        let latest = if drift.has_schema_change { self.ended_at.plus(SCHEMA_RETRY_MS_MAX) } else { self.halted_due };
-        if self.running.is_some()
-            || now < self.halted_due.min(latest)
-            || (tables.is_empty() && !drift.has_schema_change)
-        {
+        let needs_plan = drift.has_schema_change || !drift.failed.is_empty();
+        let latest = if needs_plan { self.ended_at.plus(SCHEMA_RETRY_MS_MAX) } else { self.halted_due };
+        if self.running.is_some() || now < self.halted_due.min(latest) || (tables.is_empty() && !needs_plan) {
             return None;
         }
         if now.since(self.ended_at) > 2 * SUSPICION_MS_MAX {
@@ -134,6 +148,17 @@ impl ResyncSchedule {
     /// Notes that the planning has ended, and that its update is in the log if it was accepted.
     pub fn planned(&mut self) {
         self.is_planning = false;
+    }
+
+    /// Notes that the planning has found nothing to do, which does not delay the next resync.
+    pub fn withdraw(&mut self) {
+        self.running = None;
+        self.is_planning = false;
+    }
+
+    /// Returns the number of consecutive resyncs that have failed.
+    pub fn failures(&self) -> u32 {
+        self.failures
     }
 
     /// Notes that the job cannot copy one of the tables that have not halted. Their warnings remain.

@@ -24,7 +24,7 @@ fn is_log(spec: &SourceSpec) -> bool {
 
 /// Returns `sources`, the records that a new job with `graph` would have, with the first offsets of the returning logs. A
 /// log whose rows reach only new tables is new to them, and starts as its options specify.
-pub fn with_former_starts(
+pub(super) fn with_former_starts(
     job: &JobRecord,
     graph: &JobGraph,
     history: &OutputHistory,

@@ -74,7 +74,7 @@ pub(super) fn plan(
         let is_exact = match repair {
             Repair::NotNeeded => true,
             Repair::Correction(_) => table.new[0].spec.connector.takes() != Takes::All,
-            Repair::Impossible => table.old.is_empty() || input.resync.is_some(),
+            Repair::Impossible => table.old.is_empty() || input.strategy.resync.is_some(),
         };
         recipe.irreversible_tables.extend((!is_exact).then(|| table.new[0].operator.name.clone()));
         match repair {
@@ -90,7 +90,7 @@ pub(super) fn plan(
     undo.output.abandoned_sinks.clone_from(&output.abandoned_sinks);
     undo.output.abandoned_queries.clone_from(&output.abandoned_queries);
     let undo = (undo.output != output).then_some(undo);
-    recipe.rejects_stale_keys = !input.is_from_now();
+    recipe.rejects_stale_keys = !input.accepts_partial();
     recipe.reversal = Some(Reversal { sql: input.job.sql.clone(), explain: input.job.plan.clone(), output, undo });
 }
 
@@ -98,7 +98,7 @@ fn repair(input: &UpdateInput<'_>, next: &Branch, table: &SinkTable<'_>, sinks: 
     let is_own = |correction: &&SinkCorrection| table.new.iter().any(|sink| sink.operator.id == correction.sink);
     let forward: Vec<_> = sinks.corrections.iter().filter(is_own).collect();
     // A resync that is abandoned is repeated.
-    let Some(old) = table.old.first().filter(|_| input.resync.is_none()) else { return Repair::Impossible };
+    let Some(old) = table.old.first().filter(|_| input.strategy.resync.is_none()) else { return Repair::Impossible };
     if forward.is_empty() {
         // The old version fires the same timers again, which replaces their rows only in a table with a key.
         let mut feeders = table.new.iter().flat_map(|sink| upstream(input.graph, sink.operator.id, |_| false));
@@ -122,7 +122,7 @@ fn repair(input: &UpdateInput<'_>, next: &Branch, table: &SinkTable<'_>, sinks: 
     let in_state = in_state.map(|paths| paths.concat()).or_else(|| Some(unexpired()?.old));
     let old_results = match (in_state, forward.as_slice()) {
         (Some(paths), _) => paths.into_iter().map(|path| ResultPath { graph: PathGraph::Current, ..path }).collect(),
-        (None, [collected]) if !collected.old.is_empty() && !input.is_from_now() => collected.old.clone(),
+        (None, [collected]) if !collected.old.is_empty() && !input.accepts_partial() => collected.old.clone(),
         (None, _) => return Repair::Impossible,
     };
     let abandoned = |path: &ResultPath| match path.graph {

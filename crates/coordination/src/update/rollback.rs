@@ -20,6 +20,7 @@ use super::shadow::Branch;
 use super::sink_table::Sink;
 use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{record, scan};
+use super::strategy::ReturningSinks;
 use super::window_cuts::new_window;
 use super::{UpdateInput, copies, obstacle};
 use crate::metadata::JobRecord;
@@ -27,10 +28,11 @@ use crate::metadata::JobRecord;
 /// The positions from which sources are replayed, by the uid of the shadow.
 pub(super) type ReplayStarts<'a> = BTreeMap<OperatorUid, &'a [SplitPosition]>;
 
-/// Returns the facts about the version to which the update returns, if it is a rollback.
+/// Returns the facts about the version to which the update returns, if its sinks can continue.
 fn target<'i>(input: &'i UpdateInput<'_>) -> Option<&'i ReplacedVersion> {
     let version = input.job.versions.history.current.number;
-    input.output.previous.as_ref().filter(|previous| input.is_rollback && previous.successor == version)
+    let returns = input.strategy.returning_sinks != ReturningSinks::Unknown;
+    input.output.previous.as_ref().filter(|previous| returns && previous.successor == version)
 }
 
 fn sources_of<'g>(graph: &'g JobGraph, sink: Sink<'_>) -> Vec<&'g Operator> {
@@ -86,7 +88,7 @@ pub(super) enum Resumption {
 
 /// Returns how the returning statements of one table continue, or `None` if they cannot.
 pub(super) fn resumption(input: &UpdateInput<'_>, sinks: &[Sink<'_>]) -> Option<Resumption> {
-    let target = target(input).filter(|_| !input.is_from_now())?;
+    let target = target(input)?;
     let is_interrupted = |sink: &Sink<'_>| {
         let identity = input.identities.of(&sink.spec.connector);
         is_stateless(input.graph, *sink)
@@ -179,7 +181,7 @@ pub(super) fn replay_starts<'i>(input: &'i UpdateInput<'_>, next: &Branch) -> Re
             && record(input.sources, uid(source)).is_some_and(|planned| !planned.has_listing_split())
             && scan(source).is_some_and(|spec| !copies::is_copyable(spec));
         for consumer in input.graph.downstream(source.id) {
-            let (role, positions) = match &input.savepoint {
+            let (role, positions) = match &input.strategy.savepoint {
                 _ if next.resumed.contains(&consumer.id) => (ShadowRole::Missed, &target.positions),
                 Some(savepoint) if next.rebuilt.contains(&consumer.id) => (ShadowRole::Replay, &savepoint.sources),
                 _ => continue,
@@ -199,7 +201,7 @@ pub(super) fn replay_starts<'i>(input: &'i UpdateInput<'_>, next: &Branch) -> Re
 
 /// Returns the state that the rebuilt operators take from the savepoint, if the update uses one.
 pub(super) fn saved_state(input: &UpdateInput<'_>, next: &Branch) -> Result<Option<SavedState>> {
-    let Some(savepoint) = &input.savepoint else { return Ok(None) };
+    let Some(savepoint) = &input.strategy.savepoint else { return Ok(None) };
     let (_, previous) = input.job.previous_version()?;
     let is_usable = target(input).is_some_and(|target| !target.had_former_sources);
     let mut operators = BTreeSet::new();

@@ -47,7 +47,7 @@ pub(super) fn intact_inputs(input: &UpdateInput<'_>) -> KeptInputs {
         let from = migration.from.as_ref()?;
         let has_other_rows =
             input.was_partial(from) || input.output.former_sources.iter().any(|former| former.consumers.contains(from));
-        (!has_other_rows && input.savepoint.is_none()).then_some((operator.id, (number, migration)))
+        (!has_other_rows && input.strategy.savepoint.is_none()).then_some((operator.id, (number, migration)))
     };
     input.graph.operators.iter().filter_map(intact).collect()
 }
@@ -216,40 +216,13 @@ impl Branch {
                 .map(|operator| operator.id)
                 .collect();
         } else {
-            self.settle_rebuild(input.savepoint.is_some());
+            self.settle_rebuild(input.strategy.savepoint.is_some());
             window_cuts::inherit(input, &mut self.graph, &self.rebuilt);
         }
         for (original, demand) in self.variants() {
             let Some(operator) = self.graph.operator(original) else { continue };
             self.check_repeatable(operator, demand, input)?;
-            let id = OperatorId(combined.operators.last().map_or(0, |last| last.id.0 + 1));
-            let role = match (&operator.spec, demand) {
-                (OperatorSpec::Source(_), Demand::Everything) if self.role == ShadowRole::Next => ShadowRole::Replay,
-                (OperatorSpec::Source(_), Demand::Missed) => ShadowRole::Missed,
-                _ => self.role,
-            };
-            let mut shadow = Operator {
-                id,
-                uid: operator.uid.as_ref().map(|uid| role.uid(uid)),
-                name: format!("{}{SHADOW_SUFFIX}", operator.name),
-                ..operator.clone()
-            };
-            if is_stateful(operator) {
-                self.copy_ttls(operator, uid(&shadow), demand, combined);
-                let migration = match demand {
-                    Demand::Changes => {
-                        input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone())
-                    }
-                    Demand::Everything | Demand::Missed => {
-                        self.kept_inputs.get(&original).map(|(_, migration)| migration.clone())
-                    }
-                };
-                if let Some(migration) = migration {
-                    combined.options.state_migrations.insert(uid(&shadow).to_owned(), migration);
-                }
-            }
-            self.copy_functions(&mut shadow.spec, combined)?;
-            combined.operators.push(shadow);
+            let id = self.push_shadow(operator, demand, input, combined)?;
             for edge in self.graph.inputs(original) {
                 let demand = self.demand_on(edge, demand);
                 let feeder = self.variant(edge.from, demand);
@@ -265,6 +238,59 @@ impl Branch {
             self.shadows.insert((original, demand), id);
         }
         Ok(())
+    }
+
+    /// Appends a shadow that starts empty and has no inputs yet, for a table of a group. It need not repeat past results.
+    pub(super) fn append_empty(
+        &mut self,
+        operator: &Operator,
+        input: &UpdateInput<'_>,
+        combined: &mut JobGraph,
+    ) -> Result<OperatorId> {
+        self.check_parameters(operator, input)?;
+        self.check_lateness(operator, input)?;
+        let id = self.push_shadow(operator, Demand::Everything, input, combined)?;
+        self.shadows.insert((operator.id, Demand::Everything), id);
+        Ok(id)
+    }
+
+    /// Appends one variant of an operator, with its TTLs, functions and state, but without its inputs.
+    fn push_shadow(
+        &self,
+        operator: &Operator,
+        demand: Demand,
+        input: &UpdateInput<'_>,
+        combined: &mut JobGraph,
+    ) -> Result<OperatorId> {
+        let id = OperatorId(combined.operators.last().map_or(0, |last| last.id.0 + 1));
+        let role = match (&operator.spec, demand) {
+            (OperatorSpec::Source(_), Demand::Everything) if self.role == ShadowRole::Next => ShadowRole::Replay,
+            (OperatorSpec::Source(_), Demand::Missed) => ShadowRole::Missed,
+            _ => self.role,
+        };
+        let mut shadow = Operator {
+            id,
+            uid: operator.uid.as_ref().map(|uid| role.uid(uid)),
+            name: format!("{}{SHADOW_SUFFIX}", operator.name),
+            ..operator.clone()
+        };
+        if is_stateful(operator) {
+            self.copy_ttls(operator, uid(&shadow), demand, combined);
+            let migration = match demand {
+                Demand::Changes => {
+                    input.comparison.operator(uid(operator)).and_then(|compared| compared.migration.clone())
+                }
+                Demand::Everything | Demand::Missed => {
+                    self.kept_inputs.get(&operator.id).map(|(_, migration)| migration.clone())
+                }
+            };
+            if let Some(migration) = migration {
+                combined.options.state_migrations.insert(uid(&shadow).to_owned(), migration);
+            }
+        }
+        self.copy_functions(&mut shadow.spec, combined)?;
+        combined.operators.push(shadow);
+        Ok(id)
     }
 
     /// Registers the user-defined functions of a shadow under ids that the old version does not use.
@@ -310,21 +336,33 @@ impl Branch {
         if operator.spec.uses_clock() || (is_temporal_filter(operator) && !replaces_original) {
             return Err(obstacle(format!("{name} depends on processing time")));
         }
-        let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.other.get(JOB_PARAMETERS));
-        if old != new && !operator.spec.user_functions().is_empty() {
-            return Err(obstacle(format!("{name} would run with the old job parameters during the rebuild")));
-        }
+        self.check_parameters(operator, input)?;
         // A resync evaluates the rows of its copies as a new job would, and does not need their earlier results.
-        let is_new_input = input.resync.is_some()
+        let is_new_input = input.strategy.resync.is_some()
             && (self.role == ShadowRole::Past || !resync::copied_origins(input, operator.id).contains(&false));
         if demand == Demand::Changes || is_new_input {
             return Ok(());
         }
+        self.check_lateness(operator, input)?;
+        if self.is_approximate { Ok(()) } else { self.check_deterministic(operator, input) }
+    }
+
+    fn check_parameters(&self, operator: &Operator, input: &UpdateInput<'_>) -> Result<()> {
+        let name = &operator.name;
+        let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.other.get(JOB_PARAMETERS));
+        if old != new && !operator.spec.user_functions().is_empty() {
+            return Err(obstacle(format!("{name} would run with the old job parameters during the rebuild")));
+        }
+        Ok(())
+    }
+
+    fn check_lateness(&self, operator: &Operator, input: &UpdateInput<'_>) -> Result<()> {
+        let name = &operator.name;
         let [old, new] = [&input.job.graph, &self.graph].map(|graph| graph.options.event_time.has_partition_lateness);
         if old != new && operator.spec.is_timed() {
             return Err(obstacle(format!("{name} would be rebuilt with the old rule for late rows")));
         }
-        if self.is_approximate { Ok(()) } else { self.check_deterministic(operator, input) }
+        Ok(())
     }
 
     /// Rejects an operator that can give past rows other results than it has given them at their time.

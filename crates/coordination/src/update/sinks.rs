@@ -20,6 +20,7 @@ use super::shadow::Branch;
 use super::sink_table::{Sink, SinkTable};
 use super::sources::{record, scan};
 use super::steps::{PARTIAL_SINK, UNEXPIRED_SINK};
+use super::strategy::ReturningSinks;
 use super::unexpired::UnexpiredResults;
 use super::{UpdateInput, appends, obstacle, resync};
 
@@ -110,7 +111,7 @@ impl SinkPlan {
         if !is_updating {
             match check_appends(input, table, &changed) {
                 Ok(()) => self.set_effect(&changed, SinkEffect::Continued),
-                Err(_) if input.is_from_now() => self.set_effect(&table.new, SinkEffect::Partial),
+                Err(_) if input.accepts_partial() => self.set_effect(&table.new, SinkEffect::Partial),
                 Err(error) => return Err(error),
             }
             return self.fill(input, &added, next);
@@ -137,14 +138,13 @@ impl SinkPlan {
             return Ok(());
         }
         let identity = input.identities.of(&first.spec.connector);
-        let is_refilled = input.is_rollback
-            && !input.is_from_now()
+        let is_refilled = input.strategy.returning_sinks != ReturningSinks::Unknown
             && input.output.refillable_sinks.iter().any(|old| old.relation(&identity) == TableRelation::Same);
         let is_former =
             (!is_refilled && input.is_former_sink(&first.spec.connector)) || may_keep_abandoned_rows(input, sinks);
         let is_upsert = first.spec.connector.takes() == Takes::AllButUpdateBefore && !first.spec.primary_key.is_empty();
         let is_updating = sinks.iter().any(|sink| is_correctable(input.graph, sink.operator));
-        if input.is_from_now() {
+        if input.accepts_partial() {
             for sink in sinks.iter().filter(|sink| is_former && !input.graph.changelog(sink.operator.id).is_inserts()) {
                 check_no_empty_state(input, *sink)?;
             }
@@ -159,7 +159,7 @@ impl SinkPlan {
                 self.add_unexpired(sinks, SinkCorrection { new, ..correction(*first, *first) }, !is_former);
                 return Ok(());
             }
-        } else if is_former && !(is_upsert && input.accepts_stale_keys) {
+        } else if is_former && !(is_upsert && input.strategy.returning_sinks == ReturningSinks::Overwritten) {
             return Err(obstacle(format!(
                 "{} already has rows from an earlier version of the job, which would be repeated or left behind; \
                  empty the table, or create the topic or stream again",
@@ -199,7 +199,7 @@ impl SinkPlan {
             _ => None,
         };
         let writer = new.first().copied().unwrap_or(first);
-        if input.is_from_now() {
+        if input.accepts_partial() {
             if table.has_other_writers(input) {
                 return self.leave_partial(input, &table.new);
             }
@@ -220,7 +220,7 @@ impl SinkPlan {
             return Err(obstacle(format!("the old rows of {name} cannot be replaced, because {problem}")));
         }
         let stored = resync::stored_rows(input, table, past)?;
-        let is_distrusted = input.resync.is_some_and(|resync| resync.rewrites) && stored.is_none();
+        let is_distrusted = input.strategy.resync.is_some_and(|resync| resync.rewrites) && stored.is_none();
         self.corrections.push(SinkCorrection {
             old: if stored.is_some() { Vec::new() } else { old_results(input, &old, past)? },
             new: new_results(input, &new, next),
@@ -320,7 +320,7 @@ fn doubt(input: &UpdateInput<'_>, table: &SinkTable<'_>) -> Option<String> {
 fn new_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], next: &mut Branch) -> Vec<ResultPath> {
     // A correction only counts the rows that fail, whereas the shadows before a collector write dead letters.
     let is_safe = |paths: &Vec<ResultPath>| {
-        input.is_from_now()
+        input.accepts_partial()
             || paths.iter().flat_map(|path| &path.steps).all(|step| new_failures(input, *step).is_none())
     };
     let results = |sink: &Sink<'_>| {
@@ -338,7 +338,7 @@ fn old_results(input: &UpdateInput<'_>, sinks: &[Sink<'_>], past: &mut Branch) -
         let mut feeders = upstream(&input.job.graph, operator.id, |_| false).into_iter().chain([operator]);
         results.extend(match Origins::Complete.old_paths(input, operator) {
             Some(paths) => paths,
-            None if input.resync.is_some() => {
+            None if input.strategy.resync.is_some() => {
                 return Err(obstacle(format!("the old rows of {} cannot be computed again", operator.name)));
             }
             None if feeders.any(|feeder| input.has_unknown_rows(uid(feeder))) => {

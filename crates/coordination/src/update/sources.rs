@@ -1,6 +1,6 @@
 //! Determines the splits and reader groups of the shadow sources, and checks that past input exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::connector::Replay;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
@@ -90,11 +90,13 @@ pub(super) fn scan(operator: &Operator) -> Option<&SourceSpec> {
     }
 }
 
-/// Completes the combined graph with the records of its shadow sources.
+/// Completes the combined graph with the records of its shadow sources. The shadows of the sources in `incomplete` read
+/// only the input that is still available.
 pub(super) fn combine(
     input: &UpdateInput<'_>,
     mut graph: JobGraph,
     starts: &ReplayStarts<'_>,
+    incomplete: &BTreeSet<&str>,
     recipe: &mut UpdateRecipe,
 ) -> Result<JobVersion> {
     let mut sources = input.job.sources.clone();
@@ -104,7 +106,9 @@ pub(super) fn combine(
         let shadow = graph.operators[index].clone();
         let Some((spec, (role, original))) = scan(&shadow).zip(ShadowRole::parse(uid(&shadow))) else { continue };
         let table = &spec.table;
-        if spec.connector.kind.descriptor().replay == Replay::Unsupported {
+        // The rows of a generator in a group are stored by its tables, which need not agree with any earlier output.
+        let is_generated = input.graph.options.table_group.is_some() && spec.connector.kind.generator().is_some();
+        if spec.connector.kind.descriptor().replay == Replay::Unsupported && !is_generated {
             return Err(obstacle(format!(
                 "table {table} must be read again, which connector {} cannot do",
                 spec.connector.kind
@@ -126,7 +130,9 @@ pub(super) fn combine(
             if limit(&graph, shadow.id) != limit(old_graph, leader.id) {
                 return Err(obstacle(format!("table {table} would be read with another parallelism")));
             }
-            if role != ShadowRole::Next && copies::is_copyable(spec) {
+            if incomplete.contains(original) {
+                rewind_to_available(input, spec, &mut source)?;
+            } else if role != ShadowRole::Next && copies::is_copyable(spec) {
                 let newest = input.histories.get(original).map(|history| history.positions.values().cloned().collect());
                 source.splits = copies::start(&graph, &shadow, spec, role, &newest.unwrap_or(source.splits))?;
             } else if let Some(start) = starts.get(uid(&shadow)) {
@@ -151,7 +157,7 @@ pub(super) fn combine(
             }
             for split in &source.splits {
                 let extent = input.extents.get(original).and_then(|extents| extents.get(&split.split));
-                let is_endless = split.end.is_none() && spec.connector.kind.generator().is_some();
+                let is_endless = is_generated || (split.end.is_none() && spec.connector.kind.generator().is_some());
                 let goal = extent.map_or(if is_endless { 0 } else { u64::MAX }, |extent| extent.end);
                 recipe.goals.push((uid(&shadow).to_owned(), split.split.clone(), goal));
             }
@@ -216,12 +222,44 @@ fn rewind(
                 None if extents.is_some() => 0,
                 None => fresh.map_or(0, |fresh| fresh.offset),
             };
-            let context = OffsetContext { epoch: None, is_epoch_inferred: false, ..split.context.clone() };
-            *split = SplitPosition { context, ..SplitPosition::new(name.clone(), start, split.end) };
+            *split = restarted(split, start);
         }
     }
     check_available(input, spec, source, advice)?;
     Ok(skips_input)
+}
+
+/// Returns a split that has not been read, and that starts at `offset`.
+fn restarted(split: &SplitPosition, offset: u64) -> SplitPosition {
+    let context = OffsetContext { epoch: None, is_epoch_inferred: false, ..split.context.clone() };
+    SplitPosition { context, ..SplitPosition::new(split.split.clone(), offset, split.end) }
+}
+
+/// Moves each split to the position at which the job started, or to the oldest input after it that still exists. A
+/// database table starts with a copy.
+fn rewind_to_available(input: &UpdateInput<'_>, spec: &SourceSpec, source: &mut SourceRecord) -> Result<()> {
+    let kind = spec.connector.kind;
+    let starts = input.histories.get(&source.uid).and_then(|history| history.starts.as_ref());
+    let extents = input.extents.get(&source.uid);
+    let listed = listed_splits(input, source).unwrap_or_default();
+    for split in &mut source.splits {
+        let newest = newest_position(input, &source.uid, split);
+        let fresh = listed.get(&split.split).copied();
+        *split = if copies::is_copyable(spec) {
+            kind.copy_start(spec, newest).or_else(|error| fresh.cloned().ok_or(error))?
+        } else if split.is_listing() {
+            listings::replay_start(&spec.table, newest, Some(Skipped::Deleted), "")?
+        } else if kind.generator().is_none() && fresh.is_none_or(|fresh| is_replaced(&split.context, &fresh.context)) {
+            newest.clone()
+        } else {
+            let is_restored = input.job.restore.is_some();
+            let start = starts.and_then(|starts| starts.get(&split.split)).copied();
+            let start = if is_restored { start.unwrap_or(0) } else { split.offset };
+            let head = extents.and_then(|extents| extents.get(&split.split)).map_or(0, |extent| extent.head);
+            if is_restored || head > start { restarted(split, start.max(head)) } else { split.clone() }
+        };
+    }
+    Ok(())
 }
 
 /// Moves each split to its position in `start`. A split that the job has found since then stays at its beginning.

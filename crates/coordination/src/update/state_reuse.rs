@@ -46,7 +46,7 @@ pub(super) fn alternatives(input: &UpdateInput<'_>) -> Vec<StateReuse> {
         StateReuse { kept_inputs, is_approximate }
     };
     let mut all = vec![select(false, false)];
-    if input.is_from_now() {
+    if input.accepts_partial() {
         // A join whose new column would be NULL in its stored rows obtains the values if their input can be read again.
         let approximate = [select(true, true), select(true, false)];
         let without_expiring_inputs = |reuse: &StateReuse| {

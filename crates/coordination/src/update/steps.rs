@@ -11,7 +11,7 @@ use super::sinks::{SinkEffect, SinkPlan};
 use super::sources::{Compaction, records_to_read};
 use super::window_cuts::new_window;
 use super::{UpdateInput, copies};
-use crate::metadata::{JobVersion, UpdateStep};
+use crate::metadata::{JobVersion, SourceRecord, UpdateStep};
 
 /// The description of a sink that is neither corrected nor filled exactly.
 pub(super) const PARTIAL_SINK: &str = "the results of earlier rows may be missing or outdated";
@@ -54,7 +54,7 @@ pub(super) fn describe(
     for operator in &input.graph.operators {
         let Some(compared) = input.comparison.operator(uid(operator)) else { continue };
         let effect = match (&operator.spec, &compared.state) {
-            (OperatorSpec::Source(_), _) => source_effect(input, operator, combined, recipe),
+            (OperatorSpec::Source(_), _) => source_effect(input, operator, combined, recipe, sinks),
             (OperatorSpec::Sink(_), _) if of_dead_letters.contains(&operator.id) && compared.from.is_none() => {
                 ("continued", "receives the dead letters that occur after the switch".to_owned())
             }
@@ -145,11 +145,21 @@ fn source_effect(
     source: &Operator,
     combined: Option<&JobVersion>,
     recipe: &UpdateRecipe,
+    sinks: &SinkPlan,
 ) -> (&'static str, String) {
     if find(&input.job.graph, uid(source)).is_none() {
         let is_resumed = recipe.resumed.iter().any(|resumed| resumed.uid == uid(source));
-        let detail =
-            if is_resumed { "read from where an earlier version stopped" } else { "read from its start position" };
+        let is_shadow = |shadow: &SourceRecord| ShadowRole::parse(&shadow.uid).is_some_and(|(_, of)| of == uid(source));
+        let is_append_only = |sink: &Operator| sinks.effect(sink.id) == SinkEffect::Continued && !is_materialized(sink);
+        let detail = if is_resumed {
+            "read from where an earlier version stopped"
+        } else if combined.is_some_and(|combined| combined.sources.iter().any(is_shadow))
+            && input.graph.downstream(source.id).into_iter().any(is_append_only)
+        {
+            "its past rows rebuild the state, but append-only sinks do not receive their results"
+        } else {
+            "read from its start position"
+        };
         return ("added", detail.to_owned());
     }
     let uids = [ShadowRole::Replay, ShadowRole::Past, ShadowRole::Missed].map(|role| role.uid(uid(source)));
@@ -160,7 +170,7 @@ fn source_effect(
     {
         Some(_) if copies::connector(input.graph, uid(source)).is_some() => "its current rows are copied".to_owned(),
         Some(records) if skips_input => format!("about {}, for the open windows", plural(records, "record")),
-        Some(0) if input.savepoint.is_none() => "from its start".to_owned(),
+        Some(0) if input.strategy.savepoint.is_none() => "from its start".to_owned(),
         Some(records) => format!("about {}", plural(records, "record")),
         None => return ("kept", String::new()),
     };
@@ -177,7 +187,7 @@ fn origins(input: &UpdateInput<'_>, next: &Branch, operator: &Operator) -> Strin
         OperatorSpec::Source(source) => Some(format!("table {}", source.table)),
         _ => is_copied(operator).then(|| format!("the state of {}", operator.name)),
     };
-    let saved = input.savepoint.iter().map(|savepoint| format!("savepoint {}", savepoint.id));
+    let saved = input.strategy.savepoint.iter().map(|savepoint| format!("savepoint {}", savepoint.id));
     let needed = next.without_kept_inputs();
     let feeders = upstream(&needed, operator.id, is_copied);
     let joins = feeders.iter().copied().chain([operator]).filter(|join| next.kept_inputs.contains_key(&join.id));

@@ -27,7 +27,7 @@ pub(super) struct UnexpiredResults {
 impl UnexpiredResults {
     /// Returns `None` if the results cannot be compared. The rebuild of `next` must be settled.
     pub(super) fn of(input: &UpdateInput<'_>, next: &Branch, old: &[Sink<'_>], new: &[Sink<'_>]) -> Option<Self> {
-        if !input.is_from_now() {
+        if !input.accepts_partial() {
             return None;
         }
         let is_changelog = old.iter().chain(new).any(|sink| sink.needs_old_rows());

@@ -70,6 +70,7 @@ pub fn target_query(graph: &JobGraph, table: &str, is_stored: bool, client: Conn
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
             ignores_update_before: false,
+            lineage: Default::default(),
         }),
         ..sink.operator.clone()
     };
@@ -80,7 +81,7 @@ pub fn target_query(graph: &JobGraph, table: &str, is_stored: bool, client: Conn
     let stored = scan_of(sink, OperatorId(0)).ok_or_else(rejected)?;
     if is_stored {
         result.schema = Arc::clone(&stored.schema);
-        query.edges = vec![to_result(stored.id, Output::Main)];
+        query.edges = vec![to_result(stored.id, Output::Main)].into();
         query.operators = vec![stored];
     } else {
         let feeders = sinks.iter().flat_map(|sink| upstream(graph, sink.operator.id, |_| false));

@@ -224,7 +224,7 @@ pub(super) fn plan(
         }
         let fed = sinks_of(input.graph, operator);
         if let Some(detail) = inexactness(input, window, &fed) {
-            if !input.is_from_now() {
+            if !input.accepts_partial() {
                 return Err(obstacle(format!("{} changes its windows at a cut, and {detail}", operator.name)));
             }
             let uid = uid(operator).to_owned();
@@ -243,7 +243,7 @@ pub(super) fn plan(
         }
     }
     recipe.window_changes.clone_from(&input.window_changes);
-    recipe.ignores_distant_groups = input.is_from_now();
+    recipe.ignores_distant_groups = input.accepts_partial();
     Ok(())
 }
 

@@ -142,7 +142,7 @@ fn create(index: usize, (name, namespace, owner): Account, restore: Option<Resto
         name: name.to_owned(),
         options: JobOptions { checkpoints_retained: 2, ..JobOptions::default() },
         operators: vec![],
-        edges: vec![],
+        edges: Default::default(),
         expression_version: String::new(),
     };
     Command::CreateJob(Box::new(NewJob {

@@ -88,7 +88,7 @@ fn create(words: &[&str]) -> Command {
                 ..JobOptions::default()
             },
             operators: vec![],
-            edges: vec![],
+            edges: Default::default(),
             expression_version: String::new(),
         },
         plan: String::new(),

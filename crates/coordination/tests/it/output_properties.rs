@@ -177,6 +177,7 @@ fn graph() -> JobGraph {
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
         ignores_update_before: false,
+        lineage: Default::default(),
     };
     JobGraph {
         name: "j".to_owned(),
@@ -189,7 +190,7 @@ fn graph() -> JobGraph {
             schema: Arc::new(Schema::empty()),
             parallelism_max: None,
         }],
-        edges: Vec::new(),
+        edges: Default::default(),
         expression_version: String::new(),
     }
 }

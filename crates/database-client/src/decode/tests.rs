@@ -64,3 +64,22 @@ fn the_text_form_and_the_binary_form_of_mysql_agree() {
         }
     }
 }
+
+#[test]
+fn a_declared_type_that_rounds_gets_a_warning_with_the_type_that_does_not() {
+    let decimal = |scale| DataType::Decimal128(38, scale);
+    for (dialect, type_name, declared, remedy) in [
+        (Dialect::Postgres, "numeric", decimal(0), Some("DECIMAL(38, 18), or as STRING if it needs more digits")),
+        (Dialect::Postgres, "numeric", decimal(18), None),
+        (Dialect::Postgres, "numeric(12,3)", decimal(3), None),
+        (Dialect::Postgres, "numeric(12,3)[]", DataType::new_list(decimal(2), true), Some("ARRAY<DECIMAL(12, 3)>")),
+        (Dialect::Postgres, "double precision", DataType::Float32, Some("DOUBLE")),
+        (Dialect::Postgres, "bigint", decimal(0), None),
+        (Dialect::MySql, "decimal(12,3)", decimal(2), Some("DECIMAL(12, 3)")),
+        (Dialect::MySql, "double", decimal(2), Some("DOUBLE")),
+    ] {
+        let warning =
+            ColumnDescription::new(dialect, "c", type_name).rounding_warning(&Field::new("c", declared, true));
+        assert_eq!(warning.as_deref().and_then(|text| text.rsplit("; declare it as ").next()), remedy, "{type_name}");
+    }
+}

@@ -61,6 +61,7 @@ pub async fn describe(connection: &mut Conn, table: &TableName) -> Result<TableD
     Ok(TableDescription {
         name: TableName::new(&schema, &name),
         columns,
+        replication_key: primary_key.clone(),
         primary_key,
         unique_keys,
         estimated_rows,

@@ -12,7 +12,7 @@ use crate::{ColumnDescription, Dialect, TableDescription, TableName};
 /// of a unique key. The recursion replaces a domain, or an array of a domain, with its base type.
 const DESCRIPTION: &str = "
     SELECT 'table' AS kind, c.oid AS id, 0 AS place, c.relname::text AS name, n.nspname::text,
-        c.reltuples::int8::text, c.relkind = 'v', false, false
+        c.reltuples::int8::text, c.relkind = 'v', c.relreplident = 'd', c.relreplident = 'f'
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = $table
     UNION ALL
     SELECT 'column', a.atttypid, a.attnum, a.attname::text,
@@ -30,7 +30,7 @@ const DESCRIPTION: &str = "
     FROM pg_attribute a JOIN pg_type own ON own.oid = a.atttypid
     WHERE a.attrelid = $table AND a.attnum > 0 AND NOT a.attisdropped
     UNION ALL
-    SELECT 'key', i.indexrelid, k.place, a.attname::text, NULL, NULL, i.indisprimary, i.indimmediate, false
+    SELECT 'key', i.indexrelid, k.place, a.attname::text, NULL, NULL, i.indisprimary, i.indimmediate, i.indisreplident
     FROM pg_index i CROSS JOIN unnest(i.indkey::int2[]) WITH ORDINALITY AS k (number, place)
         JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.number
     WHERE i.indrelid = $table AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND i.indexprs IS NULL
@@ -81,6 +81,7 @@ impl StatelessClient {
             columns: columns.collect(),
             primary_key: Vec::new(),
             unique_keys: Vec::new(),
+            replication_key: Vec::new(),
             estimated_rows: None,
             is_view: true,
             oid: None,
@@ -104,19 +105,32 @@ fn parse(table: &TableName, rows: Vec<Vec<Option<String>>>) -> Result<TableDescr
         columns: of_kind("column").into_iter().map(Entry::column).collect(),
         primary_key: Vec::new(),
         unique_keys: Vec::new(),
+        replication_key: Vec::new(),
         estimated_rows: estimated_rows.as_ref().and_then(|rows| rows.parse().ok()),
         is_view: found.flags[0],
         oid: Some(found.id),
     };
     for parts in of_kind("key").chunk_by(|one, next| one.id == next.id) {
-        let [is_primary, is_immediate, _] = parts[0].flags;
+        let [is_primary, is_immediate, is_replica_identity] = parts[0].flags;
         let names: Vec<String> = parts.iter().map(|part| part.name.clone()).collect();
         if is_primary {
             description.primary_key.clone_from(&names);
         }
+        if is_replica_identity {
+            description.replication_key.clone_from(&names);
+        }
         if is_immediate {
             description.unique_keys.push(names);
         }
+    }
+    let [_, logs_primary_key, logs_whole_rows] = found.flags;
+    if logs_primary_key || logs_whole_rows {
+        description.replication_key.clone_from(&description.primary_key);
+    }
+    if logs_whole_rows && description.replication_key.is_empty() {
+        let is_required = |name: &String| description.column(name).is_ok_and(|column| !column.is_nullable);
+        let key = description.unique_keys.iter().find(|key| key.iter().all(is_required)).cloned();
+        description.replication_key = key.unwrap_or_default();
     }
     Ok(description)
 }

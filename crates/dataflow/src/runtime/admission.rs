@@ -15,6 +15,8 @@ pub(crate) enum Obstacle {
     InitialRows,
     /// The subtask emits the corrections of an update between the results of its input.
     Corrections,
+    /// The subtask sends stored rows to shadows between the results of its input.
+    Seeds,
     /// The shadow source of an update has not reached the position of the old version for this barrier, or the old
     /// version is within a split that has no positions.
     ReplayMark,
@@ -60,6 +62,8 @@ pub(crate) fn admit(purpose: BarrierPurpose, obstacle: Obstacle) -> Admission {
         // Only the same plan can restore stored rows, so neither a savepoint nor the switch of an update may have any.
         Obstacle::Backlog | Obstacle::PendingCalls if is_checkpoint => Admission::Overtake,
         Obstacle::PacedWatermark if is_checkpoint => Admission::Overtake,
+        // The checkpoint marks its shadows as incomplete, so the update cannot switch at it.
+        Obstacle::Seeds if is_checkpoint => Admission::Overtake,
         // Waiting would block the input after the barrier, and the leader repeats a checkpoint.
         Obstacle::Corrections if is_checkpoint => Admission::Decline(
             Error::new(Code::Cancelled, "a sink is still receiving the corrections of an update")
@@ -77,6 +81,7 @@ pub(crate) fn admit(purpose: BarrierPurpose, obstacle: Obstacle) -> Admission {
         Obstacle::QueuedWork
         | Obstacle::InitialRows
         | Obstacle::Corrections
+        | Obstacle::Seeds
         | Obstacle::ReplayMark
         | Obstacle::Replay
         | Obstacle::PartialBatch
@@ -101,6 +106,7 @@ impl Obstacle {
         match self {
             Self::QueuedWork | Self::PartialBatch | Self::Backlog => "the rows that precede it",
             Self::InitialRows | Self::Corrections => "the corrections of an update",
+            Self::Seeds => "the stored rows of a new table",
             Self::ReplayMark | Self::Replay => "the replay of an update",
             Self::SourceTransaction => "the end of a source transaction or listing",
             Self::Stopping => "the end of the job",
@@ -133,7 +139,7 @@ mod tests {
     fn only_a_plain_checkpoint_stores_rows_and_no_work_is_left_when_the_input_stops() {
         assert_eq!([Obstacle::Backlog, Obstacle::PendingCalls].map(outcomes), ["owwww"; 2]);
         assert_eq!([Obstacle::Replay, Obstacle::DeferredWatermark].map(outcomes), ["oowww"; 2]);
-        assert_eq!(outcomes(Obstacle::PacedWatermark), "owwww");
+        assert_eq!([Obstacle::PacedWatermark, Obstacle::Seeds].map(outcomes), ["owwww"; 2]);
         assert_eq!(outcomes(Obstacle::UnretractedRow), "ooddd");
         assert_eq!(outcomes(Obstacle::Corrections), "dwwww");
         assert_eq!([Obstacle::SourceTransaction, Obstacle::PartialBatch].map(outcomes), ["wwwww"; 2]);

@@ -14,6 +14,7 @@
 mod asynchronous;
 mod counters;
 mod firing;
+mod held_changes;
 mod injection;
 mod postponed;
 mod refreshes;
@@ -31,13 +32,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::operator::{Collector, Operator, Progress};
 use weir_types::graph::Output;
 use weir_types::ids::{BarrierId, OperatorUid};
 use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
 
-use crate::element::{Batch, Watermark};
-use crate::operator::{Collector, Operator, Progress};
 use crate::output_position::OutputPosition;
 use crate::runtime::exchange::Outputs;
 use crate::runtime::handover::NewerKeys;
@@ -49,6 +50,7 @@ use crate::sink::Sink;
 pub use counters::ChainTotals;
 use counters::{CallCounters, NodeCounters};
 use firing::Tick;
+use held_changes::HeldChanges;
 pub(crate) use rejections::SinkBarrier;
 use rejections::{RejectionState, emit_letters};
 pub use snapshot::FrozenOperator;
@@ -96,6 +98,8 @@ pub enum Link {
     Node(Box<Node>),
     /// An edge of [`Outputs`].
     Edge(usize),
+    /// The queue that takes the place of the seeded links while they receive stored rows.
+    Held(HeldChanges),
 }
 
 /// An operator of the chain, with its downstream nodes.
@@ -333,6 +337,7 @@ impl Node {
                     }
                 }
                 Link::Edge(edge) => flow.outputs.watermark(*edge, watermark, flow.now)?,
+                Link::Held(_) => {}
             }
         }
         Ok(Progress::Done)
@@ -363,7 +368,7 @@ impl Node {
         let own = self.own_timer_ms();
         let below = self.links.iter().filter_map(|(_, link)| match link {
             Link::Node(node) => node.timer_ms(),
-            Link::Edge(_) => None,
+            Link::Edge(_) | Link::Held(_) => None,
         });
         own.into_iter().chain(below).min()
     }
@@ -450,8 +455,9 @@ impl Collector for Emitter<'_, '_> {
             self.flow.call.rows_out += batch.len() as u64;
         }
         let passed = if output == Output::DeadLetters { Watermark::MIN } else { self.passed.behind(self.delay_ms) };
-        for (from, link) in self.links.iter_mut() {
-            if *from != output {
+        let seeded = HeldChanges::among(self.links).map(|held| held.links.clone()).unwrap_or_default();
+        for (index, (from, link)) in self.links.iter_mut().enumerate() {
+            if *from != output || seeded.contains(&index) {
                 continue;
             }
             let result = match link {
@@ -462,6 +468,7 @@ impl Collector for Emitter<'_, '_> {
                     }
                     self.flow.outputs.emit(*edge, batch.clone(), passed, self.flow.now)
                 }
+                Link::Held(held) => held.push(batch.clone()),
             };
             if result.is_err() {
                 self.failed_below = true;

@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Element};
 use weir_types::debloat::DebloatTarget;
 use weir_types::{Error, Result};
 
 use crate::batch_size::{BatchSize, BatchSizer};
-use crate::element::{Batch, Element};
 use crate::runtime::memory::MemoryBudget;
 pub use acknowledgements::Acknowledgements;
 pub use deferred::{DeferredWakes, Urgency};

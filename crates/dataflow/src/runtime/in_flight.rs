@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
+use weir_operators::element::{Batch, RowOp, Watermark};
+use weir_operators::operator::InFlightRows;
 use weir_state::in_flight::{self, InFlightBlock};
 use weir_state::open_store;
 use weir_state::store::SnapshotStore;
@@ -19,28 +21,21 @@ use weir_types::key_range::KeyRange;
 use weir_types::snapshot::StateFile;
 use weir_types::{Error, Result};
 
-use crate::element::{Batch, RowOp, Watermark};
 use crate::runtime::exchange::{BatchLimits, Partitioner};
 use crate::runtime::input_gate::GateEvent;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::spill::StoredState;
 
-/// The rows of one input edge that a barrier has overtaken.
-#[derive(Debug)]
-pub struct InFlightRows {
-    edge: u32,
-    schema: SchemaRef,
-    range: KeyRange,
-    batches: Vec<(Batch, Watermark)>,
-}
-
-impl InFlightRows {
-    /// Writes the rows to one file. Small batches share a block, because the manifest lists every block.
-    pub(crate) fn write(self, store: &dyn SnapshotStore, prefix: &str, wanted: &dyn Fn() -> bool) -> Result<StateFile> {
-        let mut batches = self.batches.into_iter().peekable();
-        let blocks = std::iter::from_fn(|| batches.peek().is_some().then(|| next_block(&mut batches)));
-        in_flight::write(store, prefix, self.edge, &self.schema, self.range, blocks, wanted)
-    }
+/// Writes rows to one file. Small batches share a block, because the manifest lists every block.
+pub(crate) fn write(
+    rows: InFlightRows,
+    store: &dyn SnapshotStore,
+    prefix: &str,
+    wanted: &dyn Fn() -> bool,
+) -> Result<StateFile> {
+    let mut batches = rows.batches.into_iter().peekable();
+    let blocks = std::iter::from_fn(|| batches.peek().is_some().then(|| next_block(&mut batches)));
+    in_flight::write(store, prefix, rows.edge, &rows.schema, rows.range, blocks, wanted)
 }
 
 fn next_block(batches: &mut impl Iterator<Item = (Batch, Watermark)>) -> Result<InFlightBlock> {

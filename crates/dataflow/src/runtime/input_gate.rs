@@ -25,12 +25,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Element, Watermark};
 use weir_types::Result;
 use weir_types::debloat::DebloatTarget;
 use weir_types::ids::{BarrierId, SubtaskId};
 use weir_types::snapshot::Barrier;
 
-use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::ChannelReceiver;
 use crate::runtime::plausibility::limited_by_idle;
 use coalescer::Coalescer;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use tokio::time::Instant;
+use weir_operators::dead_letters::as_json;
 use weir_types::graph::Exchange;
 use weir_types::ids::{OperatorId, Parallelism, truncated};
 
-use crate::dead_letters::as_json;
 use crate::runtime::load::LoadMeter;
 use crate::runtime::plan::SubtaskPlan;
 

@@ -10,10 +10,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::clock::BarrierClock;
 use weir_types::ids::{Attempt, OperatorId};
 use weir_types::load::{OperatorProgress, SubtaskLoad};
 
-use crate::clock::BarrierClock;
 use crate::sink::PendingRows;
 
 /// What a subtask is doing.

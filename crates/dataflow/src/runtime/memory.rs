@@ -14,13 +14,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Notify;
+use weir_operators::operator::Spillable;
 use weir_state::memory::SnapshotMemory;
 use weir_state::spill::key_too_large;
 use weir_state::tenancy::{Resource, Tenant, Tenants};
 use weir_types::ids::JobId;
 use weir_types::{Code, Error, Result};
 
-use crate::operator::Spillable;
 use crate::runtime::chain::named;
 use crate::runtime::spill::SpillSpace;
 

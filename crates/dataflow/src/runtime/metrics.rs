@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::Instant;
+use weir_operators::warnings::SourceWarnings;
 use weir_types::control::{SpillProgress, SubtaskProgress};
 use weir_types::ids::SubtaskId;
 
 use crate::runtime::load::LoadMeter;
 use crate::runtime::split_metrics::SplitsMetrics;
-use crate::warnings::SourceWarnings;
 
 /// Counters since the subtask started.
 #[derive(Debug)]

@@ -45,10 +45,20 @@ impl StateConverter {
         (migrator.is_some() || !expired.is_empty()).then_some(Self { migrator, expired })
     }
 
-    /// Returns whether a new snapshot may have rows that were not converted. See [`crate::operator::Operator::expired_before_ms`].
+    /// Returns whether a new snapshot may have rows that were not converted. See [`weir_operators::operator::Operator::expired_before_ms`].
     pub(crate) fn allows_copies(&self, expired_before_ms: &BTreeMap<String, i64>) -> bool {
         self.migrator.is_none()
             && self.expired.iter().all(|(table, expired)| Some(&expired.before_ms) <= expired_before_ms.get(table))
+    }
+
+    /// Returns whether later checkpoints may build on the files of `tables`. Expired rows stay in these files, so no
+    /// table may have rows that only the expiry of another table's rows has removed.
+    pub(crate) fn allows_reuse<'a>(
+        &self,
+        mut tables: impl Iterator<Item = &'a String>,
+        expired_before_ms: &BTreeMap<String, i64>,
+    ) -> bool {
+        self.allows_copies(expired_before_ms) && tables.all(|table| self.expired.contains_key(table))
     }
 
     /// Removes the files of the tables that the operator no longer needs, so that they are not read.

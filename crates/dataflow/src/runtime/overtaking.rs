@@ -24,13 +24,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
+use weir_operators::element::{Batch, Watermark};
 use weir_state::memory::Memory;
 use weir_types::Result;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::Barrier;
 
 use crate::batch_size::BatchSizer;
-use crate::element::{Batch, Watermark};
 use crate::runtime::admission::Obstacle;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::input_gate::{AlignedBarrier, GateEvent, InputGate, have_same_types};

@@ -2,7 +2,7 @@
 
 use weir_types::event_time::IMPLAUSIBLE_LEAD_MS;
 
-use crate::clock::Clock;
+use weir_operators::clock::Clock;
 
 /// Returns the time after which a timestamp must be wrong.
 pub(crate) fn plausible_until_ms() -> i64 {

@@ -7,7 +7,7 @@
 //!   emits the buffered rows.
 //! - A watermark follows the rows from which it was derived. After a restore, the splits' watermarks precede all rows.
 //! - If its own split decides whether a row is late, the row carries the watermark that the split had reached before it
-//!   ([`crate::runtime::late`]). The subtask's watermark is advanced as far as possible before such rows are emitted.
+//!   ([`weir_operators::late`]). The subtask's watermark is advanced as far as possible before such rows are emitted.
 //!
 //! Splits can be added at run time ([`SourceReader::add`]), or stem from a listing ([`files`]). While that is possible,
 //! the reader does not end.
@@ -34,16 +34,16 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::FutureExt;
 use tokio::time::Instant;
+use weir_operators::calc::Rest;
+use weir_operators::clock::Clock;
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::late::Borders;
+use weir_operators::watermark::RowTimes;
 use weir_types::event_time::EventClock;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Error, Result};
 
-use crate::clock::Clock;
-use crate::element::{Batch, Watermark};
-use crate::operators::calc::Rest;
-use crate::operators::watermark::RowTimes;
-use crate::runtime::late::Borders;
 use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::subtask::Work;
@@ -370,6 +370,8 @@ impl SourceReader {
                     if let Some(is_repeated) = &mut self.rules.is_repeated {
                         letters.retain(|letter| !is_repeated(letter));
                     }
+                    // A job must not count as idle while its count of failed rows changes.
+                    self.rows_read += errors.tally().map_or(0, |_| letters.len() as u64);
                     errors.record(rows.num_rows(), letters)?;
                     work.extend(errors.take_letters()?.map(Work::DeadLetters));
                 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use weir_types::control::SplitProgress;
 use weir_types::event_time::{CLOCK_SKEW_MS, EventClock};
 
-use crate::clock::Clock;
+use weir_operators::clock::Clock;
 
 /// The time without records after which a split is reported as silent.
 const SILENT_AFTER: Duration = Duration::from_secs(10);

@@ -15,9 +15,9 @@ use arrow::datatypes::{
     Time32MillisecondType, Time64MicrosecondType, Time64NanosecondType, TimeUnit, TimestampMicrosecondType,
     TimestampMillisecondType, TimestampNanosecondType,
 };
-use chrono_tz::Tz;
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
+use weir_time_zones::Zone;
 
 use super::decimal::{self, parse_decimal, rescale};
 use super::temporal::{column, constant_text, function};
@@ -81,6 +81,21 @@ pub(super) const FUNCTIONS: &[Definition] = &[
         fails: Fails::Maybe,
         eval: not_null,
     },
+    Definition {
+        // Arguments: a condition, the message and the hint of its failure, and the values that the message lists.
+        name: "$ensure",
+        aliases: &[],
+        signature: Signature {
+            params: &[Param::Bool, Param::Text, Param::Text, Param::Any],
+            required: 4,
+            variadic: true,
+            returns: Returns::Always(DataType::Boolean),
+        },
+        nulls: Nulls::Never,
+        volatile: false,
+        fails: Fails::Maybe,
+        eval: ensure,
+    },
 ];
 
 fn convert(arguments: &Arguments<'_>, attempt: bool) -> Result<ColumnarValue> {
@@ -106,7 +121,7 @@ pub(crate) fn cast(value: &ArrayRef, target: &DataType, attempt: bool) -> Result
     }
     match (from, target) {
         (DataType::Null, _) => Ok(new_null_array(target, value.len())),
-        (DataType::Utf8, _) => from_text(value, target, attempt, Tz::UTC),
+        (DataType::Utf8, _) => from_text(value, target, attempt, Zone::UTC),
         (_, DataType::Utf8) => to_text(value),
         (_, _) if attempt && types::is_numeric(from) && target.is_signed_integer() => fitting(value, target),
         (DataType::Boolean, _) if types::is_numeric(target) => {
@@ -190,7 +205,7 @@ fn parse_boolean(text: &str) -> Option<bool> {
 }
 
 /// Casts strings to `target`. A TIMESTAMP_LTZ without an offset is read as local time in `zone`.
-fn from_text(value: &ArrayRef, target: &DataType, attempt: bool, zone: Tz) -> Result<ArrayRef> {
+fn from_text(value: &ArrayRef, target: &DataType, attempt: bool, zone: Zone) -> Result<ArrayRef> {
     let integer = parse_integer;
     match target {
         DataType::Int8 => parsed::<Int8Type>(value, target, attempt, |text| integer(text)?.try_into().ok()),
@@ -464,6 +479,21 @@ fn fitted(value: &ArrayRef, length: usize, padded: bool, padded_bytes: &mut usiz
         fitted
     };
     Ok(Arc::new(bytes.iter().map(|bytes| bytes.map(fit)).collect::<BinaryArray>()))
+}
+
+fn ensure(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
+    let holds = arguments.array(0)?;
+    let Some(row) = holds.as_boolean().iter().position(|holds| holds != Some(true)) else {
+        return Ok(arguments.values[0].clone());
+    };
+    let show = |argument| -> Result<String> {
+        let values = arguments.array(argument)?;
+        Ok(datafusion::common::ScalarValue::try_from_array(&values, row.min(values.len().saturating_sub(1)))?
+            .to_string())
+    };
+    let values = (3..arguments.values.len()).map(show).collect::<Result<Vec<_>>>()?;
+    let error = weir_types::Error::invalid(show(1)?).with_detail(values.join(", ")).with_hint(show(2)?);
+    Err(datafusion::error::DataFusionError::External(Box::new(error)))
 }
 
 fn not_null(arguments: &Arguments<'_>) -> Result<ColumnarValue> {

@@ -4,9 +4,9 @@
 //! follow the calendar.
 
 use arrow::datatypes::{DataType, Int64Type};
-use chrono_tz::Tz;
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
+use weir_time_zones::Zone;
 
 use super::steps::Step;
 use super::temporal::{Moments, column, constant_text, counted, function, moments_as};
@@ -54,7 +54,7 @@ fn step(arguments: &Arguments<'_>) -> Result<Step> {
 }
 
 /// Parses the time zone, which is the last argument.
-fn zone(arguments: &Arguments<'_>) -> Result<Tz> {
+fn zone(arguments: &Arguments<'_>) -> Result<Zone> {
     let name = constant_text(arguments, arguments.values.len() - 1)?;
     match time::zone(name) {
         Some(zone) => Ok(zone),
@@ -86,7 +86,7 @@ fn instant_diff(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     })
 }
 
-fn rounded(arguments: &Arguments<'_>, round: impl Fn(Local, Step, Tz) -> Option<Local>) -> Result<ColumnarValue> {
+fn rounded(arguments: &Arguments<'_>, round: impl Fn(Local, Step, Zone) -> Option<Local>) -> Result<ColumnarValue> {
     let step = step(arguments)?;
     let zone = zone(arguments)?;
     let instants = Moments::new(&column(arguments, 1)?)?;
@@ -94,7 +94,7 @@ fn rounded(arguments: &Arguments<'_>, round: impl Fn(Local, Step, Tz) -> Option<
     arguments.finish(moments_as(values, arguments.result)?)
 }
 
-fn add(instant: Local, step: Step, count: i64, zone: Tz) -> Option<Local> {
+fn add(instant: Local, step: Step, count: i64, zone: Zone) -> Option<Local> {
     if step.is_exact() || count == 0 {
         return step.add(instant, count);
     }
@@ -103,7 +103,7 @@ fn add(instant: Local, step: Step, count: i64, zone: Tz) -> Option<Local> {
 
 /// Rounds an instant down to the most recent start of `step` in local time. An hour that repeats when clocks are set
 /// back has two starts.
-fn floor(instant: Local, step: Step, zone: Tz) -> Option<Local> {
+fn floor(instant: Local, step: Step, zone: Zone) -> Option<Local> {
     let local = time::to_local(instant, zone)?;
     let floor = step.floor(local);
     if step.is_exact() {
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn an_hour_that_clocks_show_twice_is_two_hours() {
-        let berlin = Tz::Europe__Berlin;
+        let berlin = Zone::named("Europe/Berlin").unwrap();
         let hour = Step::Seconds(3600);
         let day = Step::Seconds(86_400);
         // Both instants are 02:30 local time.
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn an_hour_in_which_clocks_are_set_by_half_an_hour_begins_once() {
         // Clocks on Lord Howe Island go from 02:00 back to 01:30.
-        let zone = Tz::Australia__Lord_Howe;
+        let zone = Zone::named("Australia/Lord_Howe").unwrap();
         let hour = Step::Seconds(3600);
         let change = at("2026-04-04 15:00:00");
         assert_eq!(time::to_local(change, zone), Some(at("2026-04-05 01:30:00")));

@@ -57,6 +57,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Definition> {
         equality::FUNCTIONS,
         percentile::FUNCTIONS,
         crate::postgres::FUNCTIONS,
+        crate::postgres::numerics::FUNCTIONS,
         printf::FUNCTIONS,
         random::FUNCTIONS,
         regular::FUNCTIONS,

@@ -9,6 +9,7 @@ use arrow::compute::kernels::cast::cast;
 use arrow::datatypes::{DataType, Int32Type, Int64Type, IntervalUnit, IntervalYearMonthType, TimeUnit};
 use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::logical_expr::ColumnarValue;
+use weir_time_zones::Zone;
 
 use super::steps::Step;
 use crate::definition::{Arguments, Definition, Eval, Fails, Nulls, Param, Returns, Signature, Text};
@@ -336,11 +337,11 @@ fn round_time(arguments: &Arguments<'_>, up: bool) -> Result<ColumnarValue> {
     arguments.finish(moments_as(values, arguments.result)?)
 }
 
-fn rezone(arguments: &Arguments<'_>, f: fn(Local, chrono_tz::Tz) -> Option<Local>) -> Result<ColumnarValue> {
+fn rezone(arguments: &Arguments<'_>, f: fn(Local, Zone) -> Option<Local>) -> Result<ColumnarValue> {
     let name = constant_text(arguments, 1)?;
     let Some(zone) = time::zone(name) else { return exec_err!("{name} is not a valid time zone") };
     let value = column(arguments, 0)?;
-    if zone == chrono_tz::Tz::UTC {
+    if zone == Zone::UTC {
         // In UTC, only the type changes and the stored value stays the same.
         return arguments.finish(cast(&cast(&value, &DataType::Int64)?, arguments.result)?);
     }

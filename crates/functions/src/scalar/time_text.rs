@@ -5,9 +5,9 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, PrimitiveArray};
 use arrow::compute::kernels::cast::cast;
 use arrow::datatypes::{DataType, Date32Type, Float64Type, Int32Type, Int64Type, TimeUnit};
-use chrono_tz::Tz;
 use datafusion::common::{Result, ScalarValue, exec_err};
 use datafusion::logical_expr::ColumnarValue;
+use weir_time_zones::Zone;
 
 use super::temporal::{Moments, column, constant_text, function, moments_as};
 use super::write::{TextWriter, texts};
@@ -171,13 +171,13 @@ fn by_pattern_or_default(pattern: &Pattern, text: &str) -> Option<Parsed> {
 
 fn to_timestamp(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let parsed = parse_texts(arguments, time::parse_timestamp, by_pattern_or_default)?;
-    let locals = parsed.into_iter().map(|parsed| time::instant(parsed?, Tz::UTC)).collect();
+    let locals = parsed.into_iter().map(|parsed| time::instant(parsed?, Zone::UTC)).collect();
     arguments.finish(moments_as(locals, arguments.result)?)
 }
 
 fn to_date(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
     let parsed = parse_texts(arguments, time::parse_exact, Pattern::parse_start)?.into_iter();
-    let days = parsed.map(|parsed| i32::try_from(time::instant(parsed?, Tz::UTC)?.days()).ok());
+    let days = parsed.map(|parsed| i32::try_from(time::instant(parsed?, Zone::UTC)?.days()).ok());
     arguments.finish(Arc::new(PrimitiveArray::<Date32Type>::from_iter(days.collect::<Vec<_>>())))
 }
 

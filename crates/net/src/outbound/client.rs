@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use weir_types::{Code, Error, Result};
 
-use super::pool::{BoxError, HttpConnection, IDLE_TIME_MAX, Pool, RequestBody};
+use super::pool::{BoxError, HttpConnection, IDLE_CONNECTIONS_MAX, IDLE_TIME_MAX, Pool, RequestBody};
 use super::{HostPolicy, HttpUrl, Proxy, connect};
 use crate::tls;
 
@@ -43,6 +43,7 @@ pub struct HttpClient {
     response_bytes_max: usize,
     connect_timeout: Duration,
     pool: Arc<Pool>,
+    idle_connections_max: usize,
     idle_time_max: Duration,
     unrepeatable_idle_time_max: Duration,
 }
@@ -56,9 +57,13 @@ struct Handling {
     may_repeat: bool,
     /// The longest time without progress.
     stall_timeout: Duration,
-    /// The error code for a response that is too large.
-    oversize_code: Code,
+    /// The error code for a response that is too large. With `None`, the response is truncated.
+    oversize_code: Option<Code>,
 }
+
+/// The extension of a response whose body has been cut off at the client's limit.
+#[derive(Clone, Copy, Debug)]
+pub struct Truncated;
 
 impl HttpClient {
     /// Creates a client with an empty pool. `https` URLs require `tls`.
@@ -70,6 +75,7 @@ impl HttpClient {
             response_bytes_max,
             connect_timeout: Duration::MAX,
             pool: Arc::default(),
+            idle_connections_max: IDLE_CONNECTIONS_MAX,
             idle_time_max: IDLE_TIME_MAX,
             unrepeatable_idle_time_max: UNREPEATABLE_IDLE_TIME_MAX,
         }
@@ -93,6 +99,12 @@ impl HttpClient {
         Self { connect_timeout, ..self }
     }
 
+    /// Returns a client that keeps enough connections open for this many concurrent requests.
+    #[must_use]
+    pub fn with_concurrency(self, requests: usize) -> Self {
+        Self { idle_connections_max: requests.max(IDLE_CONNECTIONS_MAX), ..self }
+    }
+
     /// Sends a request and reads the whole response. The caller sets the deadline.
     ///
     /// # Errors
@@ -105,15 +117,43 @@ impl HttpClient {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<Response<Bytes>> {
+        let (request, handling) = self.prepare(method, url, headers, body)?;
+        Box::pin(self.exchange(url, request, handling)).await
+    }
+
+    /// Like [`HttpClient::send`], for an arbitrary service. Errors omit the URL's path, which may be a credential. A
+    /// response that is too large is returned as [`Truncated`], because its status still tells the outcome.
+    ///
+    /// # Errors
+    /// As for [`HttpClient::send`].
+    pub async fn call(
+        &self,
+        method: Method,
+        url: &HttpUrl,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Response<Bytes>> {
+        let (request, handling) = self.prepare(method, url, headers, body)?;
+        Box::pin(self.exchange(&url.origin(), request, Handling { oversize_code: None, ..handling })).await
+    }
+
+    fn prepare(
+        &self,
+        method: Method,
+        url: &HttpUrl,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<(Request<Full<Bytes>>, Handling)> {
         let may_repeat = method.is_idempotent();
         let idle_max = if may_repeat { self.idle_time_max } else { self.unrepeatable_idle_time_max };
         let handling =
-            Handling { idle_max, may_repeat, stall_timeout: Duration::MAX, oversize_code: Code::Unavailable };
+            Handling { idle_max, may_repeat, stall_timeout: Duration::MAX, oversize_code: Some(Code::Unavailable) };
         let request = Request::builder().method(method).uri(url.target()).body(Full::new(body));
-        let mut request = request
-            .map_err(|error| Error::invalid(format!("{url} is not a valid URL")).with_detail(error.to_string()))?;
+        let mut request = request.map_err(|error| {
+            Error::invalid(format!("a URL of {} is not valid", url.origin())).with_detail(error.to_string())
+        })?;
         *request.headers_mut() = headers;
-        Box::pin(self.exchange(url, request, handling)).await
+        Ok((request, handling))
     }
 
     /// Sends a request with an absolute URI, for a caller that retries failures itself. The request is never repeated,
@@ -132,7 +172,7 @@ impl HttpClient {
         let origin: HttpUrl = format!("{scheme}://{authority}").parse()?;
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         let handling =
-            Handling { idle_max: self.idle_time_max, may_repeat: false, stall_timeout, oversize_code: Code::Io };
+            Handling { idle_max: self.idle_time_max, may_repeat: false, stall_timeout, oversize_code: Some(Code::Io) };
         Box::pin(self.exchange(&origin, request, handling)).await
     }
 
@@ -158,9 +198,14 @@ impl HttpClient {
             let sending = connection.sender.try_send_request(request.clone().map(boxed));
             match timeout(response_timeout, sending).await.map_err(stalled)? {
                 Ok(response) => {
-                    let (head, body) = response.into_parts();
-                    let body = self.read_body(url, body, handling).await?;
-                    self.pool.put(origin, connection);
+                    let (mut head, body) = response.into_parts();
+                    let (body, truncation) = self.read_body(url, body, handling).await?;
+                    match truncation {
+                        Some(truncated) => {
+                            head.extensions.insert(truncated);
+                        }
+                        None => self.pool.put(origin, connection, self.idle_connections_max),
+                    }
                     return Ok(Response::from_parts(head, body));
                 }
                 Err(mut failure) => {
@@ -173,16 +218,27 @@ impl HttpClient {
         }
     }
 
-    async fn read_body(&self, url: &HttpUrl, mut frames: Incoming, handling: Handling) -> Result<Bytes> {
+    async fn read_body(
+        &self,
+        url: &HttpUrl,
+        mut frames: Incoming,
+        handling: Handling,
+    ) -> Result<(Bytes, Option<Truncated>)> {
         let incomplete =
             |cause: String| Error::unavailable(format!("incomplete response from {url}")).with_detail(cause);
         let mut body = Vec::new();
         loop {
             let frame = timeout(handling.stall_timeout, frames.frame()).await;
-            let Some(frame) = frame.map_err(|error| incomplete(error.to_string()))? else { return Ok(body.into()) };
+            let Some(frame) = frame.map_err(|error| incomplete(error.to_string()))? else {
+                return Ok((body.into(), None));
+            };
             let data = frame.map_err(|error| incomplete(with_cause(&error)))?.into_data().unwrap_or_default();
             if body.len() + data.len() > self.response_bytes_max {
-                return Err(Error::new(handling.oversize_code, format!("the response from {url} is too large")));
+                if let Some(code) = handling.oversize_code {
+                    return Err(Error::new(code, format!("the response from {url} is too large")));
+                }
+                body.extend_from_slice(&data[..self.response_bytes_max - body.len()]);
+                return Ok((body.into(), Some(Truncated)));
             }
             body.extend_from_slice(&data);
         }

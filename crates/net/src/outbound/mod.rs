@@ -24,9 +24,9 @@ use futures::stream::FuturesUnordered;
 use tokio::net::{TcpStream, lookup_host};
 use weir_types::{Code, Error, Result};
 
-pub use self::client::{HttpClient, OUTBOUND_HEADER};
+pub use self::client::{HttpClient, OUTBOUND_HEADER, Truncated};
 pub use self::paced::{BacklogFlag, PacedStream, ReadPace};
-pub use self::policy::{HOSTS_OPTION, HostPolicy};
+pub use self::policy::HostPolicy;
 pub use self::proxy::Proxy;
 pub use self::retry::{Retry, jittered};
 pub use self::url::HttpUrl;

@@ -2,11 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use weir_types::connector::settings::HOSTS;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
-
-/// The option in which the JobManager stores a table's allowed hosts, separated by spaces. No script can set it.
-pub const HOSTS_OPTION: &str = "$hosts";
 
 /// A list of allowed hosts. The empty list allows every address that is not link-local.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -53,7 +51,7 @@ impl HostPolicy {
     /// # Errors
     /// As for [`HostPolicy::parse`].
     pub fn of(table: &ConnectorSpec) -> Result<Self> {
-        Self::parse(table.text(HOSTS_OPTION).unwrap_or_default().split_whitespace())
+        Self::parse(table.text_setting(&HOSTS).unwrap_or_default().split_whitespace())
     }
 
     /// Returns the addresses of `host` that may be dialled, or `PERMISSION_DENIED` if there are none.

@@ -23,7 +23,7 @@ use super::HttpUrl;
 
 /// A connection is not reused after this time, because a firewall may have dropped it silently.
 pub(super) const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
-const IDLE_CONNECTIONS_MAX: usize = 32;
+pub(super) const IDLE_CONNECTIONS_MAX: usize = 32;
 const READY_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
@@ -60,9 +60,9 @@ impl Pool {
     }
 
     /// Adds a connection whose last response is complete. A full pool closes its oldest connection.
-    pub(super) fn put(&self, origin: HttpUrl, connection: HttpConnection) {
+    pub(super) fn put(&self, origin: HttpUrl, connection: HttpConnection, capacity: usize) {
         let mut idle = self.0.lock();
-        if idle.len() == IDLE_CONNECTIONS_MAX {
+        if idle.len() >= capacity {
             idle.remove(0);
         }
         idle.push(IdleConnection { origin, connection, since: Instant::now() });

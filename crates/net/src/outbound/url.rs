@@ -107,8 +107,38 @@ impl HttpUrl {
         Self { query: Some(query), ..self }
     }
 
+    /// Returns the URL that a `Location` header refers to in a response from this URL.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if the result is not an `http` or `https` URL.
+    pub fn resolve(&self, location: &str) -> Result<Self> {
+        let location = location.split('#').next().unwrap_or_default();
+        let origin = self.origin();
+        let has_scheme = location.split(['/', '?']).next().is_some_and(|first| first.contains(':'));
+        let absolute = match location.as_bytes() {
+            _ if has_scheme => location.to_owned(),
+            [] => return Ok(self.clone()),
+            [b'/', b'/', ..] => format!("{}:{location}", if self.is_https { "https" } else { "http" }),
+            [b'/', ..] => format!("{origin}{location}"),
+            [b'?', ..] => format!("{self}{location}"),
+            _ => format!("{origin}{}/{location}", self.path.rsplit_once('/').map_or("", |(directory, _)| directory)),
+        };
+        let url: Self = absolute.parse()?;
+        let mut segments = Vec::new();
+        for segment in url.path.split('/').skip(1) {
+            match segment {
+                "." => {}
+                ".." => segments.truncate(segments.len().saturating_sub(1)),
+                _ => segments.push(segment),
+            }
+        }
+        segments.extend((url.path.ends_with("/.") || url.path.ends_with("/..")).then_some(""));
+        Ok(Self { path: format!("/{}", segments.join("/")), ..url.clone() })
+    }
+
     /// Returns the URL of the server, without the path and the query.
-    pub(super) fn origin(&self) -> Self {
+    #[must_use]
+    pub fn origin(&self) -> Self {
         Self { path: String::new(), query: None, ..self.clone() }
     }
 
@@ -149,6 +179,22 @@ mod tests {
         ] {
             assert!(text.parse::<HttpUrl>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn locations_are_resolved_against_the_url_of_the_request() {
+        let base: HttpUrl = "https://a/b/c?d".parse().unwrap();
+        for (location, expected) in [
+            ("e", "https://a/b/e"),
+            ("../../e/.", "https://a/e/"),
+            ("/e?u=http://f#g", "https://a/e?u=http://f"),
+            ("?e", "https://a/b/c?e"),
+            ("//e:1/f", "https://e:1/f"),
+            ("http://e", "http://e/"),
+        ] {
+            assert_eq!(base.resolve(location), expected.parse(), "{location}");
+        }
+        assert!(base.resolve("file:///e").is_err() && base.resolve("//u:p@e").is_err());
     }
 
     #[test]

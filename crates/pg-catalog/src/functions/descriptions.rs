@@ -7,6 +7,7 @@ use weir_pg_types::{Call, Datum, Param, Result, Scalar, SqlState, io};
 use super::{Library, oid, record, relation};
 use crate::SystemCatalog;
 use crate::objects::{CATALOG_SCHEMA, DEFAULT_SCHEMA_COMMENT, Relation, index_definition};
+use crate::oids::BTREE_OID;
 use crate::oids::DEFAULT_SCHEMA_OID;
 use crate::routines::{FUNCTIONS, OPERATORS, RoutineKind};
 use crate::types::{TypeDescription, type_name};
@@ -111,13 +112,16 @@ fn register_relations(library: &mut Library) {
     library.scalar("_pg_index_position", &[OID, INT2], INT4, |catalog, call| {
         let index = relation(catalog, call, 0)?.filter(|index| catalog.objects().indexed_table(index).is_some());
         let number = call.int(1)?;
-        let mut columns = index.into_iter().flat_map(|index| &index.description.primary_key).zip(1..);
-        Ok(columns.find(|(position, _)| **position as i64 + 1 == number).map(|(_, rank): (_, i32)| rank).into())
+        let mut columns = index.into_iter().flat_map(|index| &index.index_columns).zip(1..);
+        Ok(columns.find(|(column, _)| column.position as i64 + 1 == number).map(|(_, rank): (_, i32)| rank).into())
     });
-    // A key is found by its hash, so its index has no order.
-    library.constant("pg_indexam_has_property", &[OID, TEXT], BOOL, false.into());
-    library.constant("pg_index_has_property", &[REGCLASS, TEXT], BOOL, false.into());
-    library.constant("pg_index_column_has_property", &[REGCLASS, INT4, TEXT], BOOL, false.into());
+    library.scalar("pg_indexam_has_property", &[OID, TEXT], BOOL, |_, call| {
+        Ok((oid(call, 0)? == BTREE_OID && ["can_order", "can_multi_col"].contains(&call.text(1)?)).into())
+    });
+    library.scalar("pg_index_has_property", &[REGCLASS, TEXT], BOOL, |_, call| {
+        Ok(["index_scan", "backward_scan"].contains(&call.text(1)?).into())
+    });
+    library.scalar("pg_index_column_has_property", &[REGCLASS, INT4, TEXT], BOOL, column_property);
     library.constant("pg_relation_is_publishable", &[REGCLASS], BOOL, false.into());
     library.constant("pg_relation_is_updatable", &[REGCLASS, BOOL], INT4, 0.into());
     library.constant("pg_column_is_updatable", &[REGCLASS, INT2, BOOL], BOOL, false.into());
@@ -167,6 +171,20 @@ fn index_text(catalog: &SystemCatalog, call: &Call<'_>) -> Result<Datum> {
         }
     };
     Ok(text.into())
+}
+
+fn column_property(catalog: &SystemCatalog, call: &Call<'_>) -> Result<Datum> {
+    let place = usize::try_from(call.int(1)? - 1).ok();
+    let column = relation(catalog, call, 0)?.zip(place).and_then(|(index, place)| index.index_columns.get(place));
+    let Some(column) = column else { return Ok(Datum::Null) };
+    let has_property = match call.text(2)? {
+        "asc" => !column.is_descending,
+        "desc" => column.is_descending,
+        "nulls_first" => column.has_nulls_first,
+        "nulls_last" => !column.has_nulls_first,
+        property => ["orderable", "search_array", "search_nulls"].contains(&property),
+    };
+    Ok(has_property.into())
 }
 
 fn options(_catalog: &SystemCatalog, call: &Call<'_>) -> Result<Vec<Datum>> {

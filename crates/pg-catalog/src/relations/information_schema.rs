@@ -12,7 +12,7 @@ pub(super) const GENERATORS: &[Generator] = &[
     ("column_privileges", column_privileges),
     ("columns", columns),
     ("constraint_column_usage", |catalog| key_columns(catalog, |_| Vec::new())),
-    ("constraint_table_usage", |catalog| catalog.objects().indexes().map(|key| key_name(catalog, key)).collect()),
+    ("constraint_table_usage", |catalog| catalog.objects().primary_keys().map(|key| key_name(catalog, key)).collect()),
     ("element_types", element_types),
     ("enabled_roles", |catalog| vec![row! { role_name: catalog.session.user() }]),
     ("information_schema_catalog_name", |catalog| vec![row! { catalog_name: catalog.session.database() }]),
@@ -111,13 +111,13 @@ fn element_types(catalog: &SystemCatalog) -> Vec<Row> {
 fn constraints(catalog: &SystemCatalog) -> Vec<Row> {
     let properties =
         row! { constraint_type: "PRIMARY KEY", is_deferrable: "NO", initially_deferred: "NO", enforced: "YES" };
-    catalog.objects().indexes().map(|key| [key_name(catalog, key), properties.clone()].concat()).collect()
+    catalog.objects().primary_keys().map(|key| [key_name(catalog, key), properties.clone()].concat()).collect()
 }
 
 /// Returns a row for each column of each primary key, with the values that `describe` returns for its number in the key.
 fn key_columns(catalog: &SystemCatalog, describe: fn(i32) -> Row) -> Vec<Row> {
     let mut rows = Vec::new();
-    for (table, index) in catalog.objects().indexes() {
+    for (table, index) in catalog.objects().primary_keys() {
         for (column, number) in index.columns().iter().zip(1..) {
             rows.push(
                 [key_name(catalog, (table, index)), row! { column_name: column.name.clone() }, describe(number)]

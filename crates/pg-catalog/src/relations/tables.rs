@@ -6,7 +6,7 @@ use super::{Row, count, vector};
 use crate::objects::{Constraint, Relation, RelationKind, index_definition};
 use crate::oids::{BTREE_OID, HEAP_OID, role_oid, schema_oid};
 use crate::types::TypeDescription;
-use crate::{Column, SystemCatalog};
+use crate::{Column, IndexColumn, SystemCatalog};
 
 /// Returns the number by which the catalogs refer to the column at a position.
 fn column_number(position: &usize) -> u32 {
@@ -47,12 +47,14 @@ pub(super) fn indexes(catalog: &SystemCatalog) -> Vec<Row> {
     let row = |(table, index): (&Relation, &Relation)| {
         let types = index.columns().iter().filter_map(|column| TypeDescription::with_oid(column.data_type.oid()));
         let width = count(index.columns().len());
+        let option = |column: &IndexColumn| u32::from(column.is_descending) + 2 * u32::from(column.has_nulls_first);
         row! {
-            indexrelid: index.oid, indrelid: table.oid, indnatts: width, indnkeyatts: width, indisunique: true,
-            indisprimary: true, indimmediate: true, indisvalid: true, indisready: true, indislive: true,
-            indkey: vector(table.description.primary_key.iter().map(column_number)),
+            indexrelid: index.oid, indrelid: table.oid, indnatts: width, indnkeyatts: width,
+            indisunique: index.is_primary_index(), indisprimary: index.is_primary_index(), indimmediate: true,
+            indisvalid: true, indisready: true, indislive: true,
+            indkey: vector(index.index_columns.iter().map(|column| column_number(&column.position))),
             indcollation: vector(types.clone().map(|entry| entry.collation_oid)),
-            indclass: vector(types.clone().map(|entry| entry.oid)), indoption: vector(types.map(|_| 0)),
+            indclass: vector(types.map(|entry| entry.oid)), indoption: vector(index.index_columns.iter().map(option)),
         }
     };
     catalog.objects().indexes().map(row).collect()

@@ -17,10 +17,11 @@ use crate::syntax::{Form, VARIADIC, name_parts, plain_arguments};
 pub(super) const TOO_MANY_ARGUMENTS: SqlState = SqlState("54023");
 const ARGUMENTS_MAX: usize = 1000;
 
-/// The names of functions in the standard, with those that PostgreSQL gives them.
-const SYNONYMS: [(&str, &str); 4] = [
+/// The names of functions in the standard or in DataFusion, with those that PostgreSQL gives them.
+const SYNONYMS: [(&str, &str); 5] = [
     ("current_catalog", "current_database"),
     ("current_role", "current_user"),
+    ("datetrunc", "date_trunc"),
     ("json_scalar", "to_json"),
     ("user", "current_user"),
 ];

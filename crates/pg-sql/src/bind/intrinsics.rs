@@ -3,8 +3,8 @@
 use std::iter;
 use std::sync::Arc;
 
-use weir_pg_types::time::Timestamp;
-use weir_pg_types::{Body, Call, Datum, Function, Modifier, Param, Result, SqlState, Type, Values, cast, io};
+use weir_pg_types::time::{Date, Time, Timestamp};
+use weir_pg_types::{Body, Call, Datum, Function, Modifier, Param, Result, Scalar, SqlState, Type, Values, cast, io};
 
 const INVALID_TABLESAMPLE_ARGUMENT: SqlState = SqlState("2202H");
 
@@ -65,6 +65,27 @@ pub(super) fn epoch_units(precision: Option<Modifier>) -> Arc<Function> {
         let units = (i128::from(time.microseconds) * 1_000 + i128::from(time.nanoseconds)).div_euclid(unit_nanoseconds);
         let units = i64::try_from(units).ok().filter(|_| time.is_finite());
         units.map(Datum::Int).ok_or_else(|| SqlState::NUMERIC_VALUE_OUT_OF_RANGE.error("bigint out of range"))
+    })
+}
+
+/// Returns the function for an extension, the cast of an integer to a date or a time. It counts the days or the seconds since
+/// 1970, or the milliseconds or microseconds if a timestamp has such a precision, or the nanoseconds since midnight.
+pub(super) fn from_epoch_units(target: &Type, precision: Option<Modifier>) -> Option<Arc<Function>> {
+    let timestamp = |unit_microseconds: i128| {
+        scalar(&format!("from_epoch_units_{unit_microseconds}"), move |call| {
+            Timestamp::checked(i128::from(call.int(0)?) * unit_microseconds).map(Datum::from)
+        })
+    };
+    Some(match (target.scalar()?, precision) {
+        (Scalar::Timestamp | Scalar::TimestampTz, Some(Modifier::Precision(1..=3))) => timestamp(1_000),
+        (Scalar::Timestamp | Scalar::TimestampTz, Some(Modifier::Precision(4..=6))) => timestamp(1),
+        (Scalar::Timestamp | Scalar::TimestampTz, _) => timestamp(1_000_000),
+        (Scalar::Date, _) => scalar("from_epoch_days", |call| Date::from_days(call.int(0)?).map(Datum::from)),
+        (Scalar::Time, None) => scalar("from_nanoseconds", |call| match call.int(0)? {
+            nanoseconds @ 0..86_400_000_000_000 => Ok(Time(nanoseconds).into()),
+            _ => Err(SqlState::DATETIME_FIELD_OVERFLOW.error("time out of range")),
+        }),
+        _ => return None,
     })
 }
 

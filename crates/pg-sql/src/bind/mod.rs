@@ -5,6 +5,7 @@
 
 mod access;
 mod aggregate;
+mod assignment;
 mod build;
 mod call;
 mod coerce;
@@ -52,7 +53,10 @@ pub fn bind_query(query: &ParsedQuery, parameter_types: &[Type], environment: &d
     let mut parameters: Vec<_> = parameter_types.iter().map(|declared| Parameter::new(declared, None)).collect();
     parameters.resize(parameters.len().max(query.parameter_count), Parameter::new(&Type::UNKNOWN, None));
     let mut binder = Binder::new(environment, parameters);
-    let rows = binder.query(&query.query)?;
+    let rows = match query.targets.as_slice() {
+        [] => binder.query(&query.query)?,
+        targets => binder.assigned_query(&query.query, targets)?,
+    };
     let rows = binder.resolve_unknown_columns(rows)?;
     let output = rows.columns.iter().zip(rows.ids()).map(|(column, id)| OutputColumn {
         id,

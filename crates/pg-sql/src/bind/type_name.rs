@@ -120,6 +120,11 @@ impl Binder<'_> {
         if target.data_type == Type::INT8 && [Type::TIMESTAMP, Type::TIMESTAMPTZ].contains(&operand.data_type) {
             return Ok(build::call(intrinsics::epoch_units(operand.modifier), vec![operand], Type::INT8));
         }
+        if [Type::INT2, Type::INT4, Type::INT8].contains(&operand.data_type)
+            && let Some(function) = intrinsics::from_epoch_units(&target.data_type, target.modifier)
+        {
+            return Ok(Expr { modifier: target.modifier, ..build::call(function, vec![operand], target.data_type) });
+        }
         match target.fields {
             Some(fields) => self.cast_to_fields(operand, &target, fields),
             None => self.cast(operand, &target.data_type, target.modifier),

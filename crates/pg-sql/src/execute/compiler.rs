@@ -37,7 +37,7 @@ impl Compiler {
     pub(super) fn relation(&mut self, relation: &Relation) -> Result<Input> {
         match relation {
             Relation::Scan { table, columns } => self.scan(table, columns, None),
-            Relation::Lookup { table, columns, keys } => self.scan(table, columns, Some(keys)),
+            Relation::IndexScan { table, columns, access } => self.scan(table, columns, Some(access)),
             Relation::Values { columns, rows } => self.values(columns, rows),
             Relation::Filter { input, condition } => self.filter(input, condition),
             Relation::Project { input, columns } => self.project(input, columns),

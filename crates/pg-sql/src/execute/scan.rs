@@ -2,26 +2,40 @@
 
 use std::sync::Arc;
 
-use weir_pg_catalog::{RowSource, Table};
-use weir_pg_types::{Datum, Result, Scalar, Type};
+use weir_pg_catalog::{Index, KeyRange, RowSource, Table};
+use weir_pg_types::{Comparison, Datum, Result};
 
 use super::compiler::Compiler;
 use super::expression::Expression;
 use super::frame::{Frame, Input, Operator};
-use crate::plan::{ColumnId, Expr, TableRef};
+use crate::plan::{ColumnId, Expr, IndexAccess, KeyCondition, ScanDirection, TableRef};
 
-/// The number of keys above which a table is scanned instead.
-const LOOKUP_KEYS_MAX: usize = 100_000;
+/// The number of ranges above which the whole table is read instead.
+const RANGES_MAX: usize = 100_000;
 
 struct Scan {
     table: Arc<dyn Table>,
     columns: Vec<ColumnId>,
     positions: Vec<usize>,
-    keys: Option<Vec<Vec<Expression>>>,
+    access: Option<Access>,
     source: Option<Box<dyn RowSource>>,
     batch: Vec<Datum>,
     row_count: usize,
     next_row: usize,
+}
+
+/// An [`IndexAccess`] whose expressions are compiled.
+struct Access {
+    index: Arc<dyn Index>,
+    conditions: Vec<Condition>,
+    direction: Option<ScanDirection>,
+}
+
+/// A [`KeyCondition`] whose expressions are compiled.
+struct Condition {
+    prefix: Vec<Option<Expression>>,
+    bounds: Vec<(Comparison, Expression)>,
+    excludes_null: bool,
 }
 
 struct Values {
@@ -35,14 +49,14 @@ impl Compiler {
         &mut self,
         table: &TableRef,
         columns: &[(ColumnId, usize)],
-        keys: Option<&[Vec<Expr>]>,
+        access: Option<&IndexAccess>,
     ) -> Result<Input> {
         let (columns, positions) = columns.iter().copied().unzip();
         Ok(Box::new(Scan {
             table: Arc::clone(&table.0),
             columns,
             positions,
-            keys: keys.map(|keys| self.rows(keys)).transpose()?,
+            access: access.map(|access| self.access(access)).transpose()?,
             source: None,
             batch: Vec::new(),
             row_count: 0,
@@ -50,48 +64,66 @@ impl Compiler {
         }))
     }
 
-    pub(super) fn values(&mut self, columns: &[ColumnId], rows: &[Vec<Expr>]) -> Result<Input> {
-        Ok(Box::new(Values { columns: columns.to_vec(), rows: self.rows(rows)?, next_row: 0 }))
+    fn access(&mut self, access: &IndexAccess) -> Result<Access> {
+        let conditions =
+            access.conditions.iter().map(|condition| self.key_condition(condition)).collect::<Result<_>>()?;
+        Ok(Access { index: Arc::clone(&access.index.0), conditions, direction: access.direction })
     }
 
-    fn rows(&mut self, rows: &[Vec<Expr>]) -> Result<Vec<Vec<Expression>>> {
-        rows.iter().map(|row| self.expressions(row)).collect()
+    fn key_condition(&mut self, condition: &KeyCondition) -> Result<Condition> {
+        let prefix = condition.prefix.iter().map(|array| self.optional(array.as_ref())).collect::<Result<_>>()?;
+        let bounds = condition.bounds.iter().map(|(comparison, value)| Ok((*comparison, self.expression(value)?)));
+        Ok(Condition { prefix, bounds: bounds.collect::<Result<_>>()?, excludes_null: condition.excludes_null })
+    }
+
+    pub(super) fn values(&mut self, columns: &[ColumnId], rows: &[Vec<Expr>]) -> Result<Input> {
+        let rows = rows.iter().map(|row| self.expressions(row)).collect::<Result<_>>()?;
+        Ok(Box::new(Values { columns: columns.to_vec(), rows, next_row: 0 }))
     }
 }
 
-impl Scan {
-    /// Returns the distinct keys, or `None` if the table must be scanned. That includes a failure to compute them: the
+impl Access {
+    /// Returns the ranges, or `None` if the whole table must be read. That includes a failure to compute them: the
     /// conditions from which they derive are evaluated for each row, and raise the error if a row reaches it.
-    fn lookup_keys(&self, frame: &mut Frame) -> Option<Vec<Vec<Datum>>> {
-        let mut keys = Vec::new();
-        for arrays in self.keys.as_ref()? {
+    fn ranges(&self, frame: &mut Frame) -> Option<Vec<KeyRange>> {
+        let mut ranges = Vec::new();
+        for condition in &self.conditions {
+            let mut template = KeyRange::default();
+            if condition.excludes_null {
+                template.exclude_null();
+            }
             let mut prefixes = vec![Vec::new()];
-            for (array, position) in arrays.iter().zip(self.table.index_columns()) {
-                let array = array.evaluate(frame).ok()?;
-                let elements = if let Datum::Array(array) = &array { &array.elements[..] } else { &[] };
-                if keys.len() + prefixes.len() * elements.len() > LOOKUP_KEYS_MAX {
+            for (comparison, value) in &condition.bounds {
+                match value.evaluate(frame).ok()? {
+                    Datum::Null => prefixes.clear(),
+                    value => template.restrict(*comparison, value),
+                }
+            }
+            for array in &condition.prefix {
+                let values = match array.as_ref().map(|array| array.evaluate(frame)).transpose().ok()? {
+                    None => vec![Datum::Null],
+                    Some(Datum::Array(array)) => {
+                        array.elements.iter().filter(|value| !value.is_null()).cloned().collect()
+                    }
+                    Some(_) => Vec::new(),
+                };
+                if ranges.len() + prefixes.len() * values.len() > RANGES_MAX {
                     return None;
                 }
-                let data_type = &self.table.columns()[*position].data_type;
-                let values = elements.iter().filter(|value| can_match(value, data_type));
                 let extend = |prefix: &Vec<Datum>, value: &Datum| [prefix, std::slice::from_ref(value)].concat();
-                prefixes = values.flat_map(|value| prefixes.iter().map(move |prefix| extend(prefix, value))).collect();
+                prefixes =
+                    values.iter().flat_map(|value| prefixes.iter().map(move |prefix| extend(prefix, value))).collect();
             }
-            keys.append(&mut prefixes);
+            ranges.extend(prefixes.into_iter().map(|prefix| KeyRange { prefix, bounds: template.bounds.clone() }));
         }
-        keys.sort_unstable();
-        keys.dedup();
-        Some(keys)
+        Some(ranges)
     }
-}
 
-/// Returns whether a column can be equal to a value, which can have a wider type.
-fn can_match(value: &Datum, column_type: &Type) -> bool {
-    match (value, column_type.scalar()) {
-        (Datum::Null, _) => false,
-        (Datum::Int(value), Some(Scalar::Int2)) => i16::try_from(*value).is_ok(),
-        (Datum::Int(value), Some(Scalar::Int4)) => i32::try_from(*value).is_ok(),
-        _ => true,
+    /// Begins to read these columns, or returns `None` if a scan of the table serves better.
+    fn open(&self, columns: &[usize], frame: &mut Frame) -> Result<Option<Box<dyn RowSource>>> {
+        let ranges = self.ranges(frame).or_else(|| self.direction.map(|_| vec![KeyRange::default()]));
+        let is_backward = self.direction == Some(ScanDirection::Backward);
+        ranges.map(|ranges| self.index.scan(&ranges, is_backward, columns)).transpose()
     }
 }
 
@@ -99,11 +131,8 @@ impl Operator for Scan {
     fn open(&mut self, frame: &mut Frame) -> Result<()> {
         self.row_count = 0;
         self.next_row = 0;
-        self.source = match self.lookup_keys(frame) {
-            Some(keys) if keys.is_empty() => None,
-            Some(keys) => Some(Arc::clone(&self.table).lookup(&self.positions, &keys)?),
-            None => Some(Arc::clone(&self.table).scan(&self.positions)?),
-        };
+        let partial = self.access.as_ref().map(|access| access.open(&self.positions, frame)).transpose()?.flatten();
+        self.source = Some(partial.map_or_else(|| Arc::clone(&self.table).scan(&self.positions), Ok)?);
         Ok(())
     }
 

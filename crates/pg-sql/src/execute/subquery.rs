@@ -113,8 +113,11 @@ fn hashable_input<'a>(input: &'a Relation, test: &Expr) -> Option<(&'a Relation,
 }
 
 fn reads_many_rows(input: &Relation) -> bool {
-    use Relation::{Cache, CteScan, Scan};
-    Node::Relation(input).contains(&|node| matches!(node, Node::Relation(Scan { .. } | CteScan { .. } | Cache { .. })))
+    Node::Relation(input).contains(&|node| match node {
+        Node::Relation(Relation::IndexScan { access, .. }) => !access.is_key_lookup(),
+        Node::Relation(Relation::Scan { .. } | Relation::CteScan { .. } | Relation::Cache { .. }) => true,
+        _ => false,
+    })
 }
 
 /// Evaluates the subquery at a position of the frame.

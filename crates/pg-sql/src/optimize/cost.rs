@@ -5,12 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use weir_pg_types::{Comparison, Datum};
 
 use super::conditions::constant;
-use crate::plan::{CteId, Expr, ExprKind, Node, References, Relation, TableRef};
+use crate::plan::{CteId, Expr, ExprKind, KeyCondition, Node, References, Relation};
 
-/// The assumed number of rows of a function, a working table, an array, or a key that is not unique.
+/// The assumed number of rows of a function, a working table or an array.
 const UNKNOWN_ROWS: f64 = 10.0;
 const EQUALITY_SELECTIVITY: f64 = 0.1;
 const OTHER_SELECTIVITY: f64 = 0.5;
+
+/// The number of rows above which an input might not fit in memory.
+pub(super) const LARGE_INPUT_ROWS: f64 = 1e6;
 
 const QUICK_NODES_MAX: usize = 500;
 const TRIVIAL_ROWS_MAX: f64 = 32.0;
@@ -49,12 +52,10 @@ impl Statistics {
     pub(super) fn rows(&self, relation: &Relation) -> f64 {
         let rows = match relation {
             Relation::Scan { table, .. } => table.0.row_estimate() as f64,
-            Relation::Lookup { table, keys, .. } => {
-                self.key_count(keys) * if is_unique(table) { 1.0 } else { UNKNOWN_ROWS }
-            }
+            Relation::IndexScan { access, .. } => access.rows,
             Relation::Values { rows, .. } => rows.len() as f64,
             Relation::CteScan { cte, .. } => self.cte_rows.get(cte).copied().unwrap_or(UNKNOWN_ROWS),
-            Relation::Filter { input, .. } if matches!(**input, Relation::Lookup { .. }) => self.rows(input),
+            Relation::Filter { input, .. } if matches!(**input, Relation::IndexScan { .. }) => self.rows(input),
             Relation::Filter { input, condition } => self.rows(input) * selectivity(condition),
             Relation::ProjectSet { input, calls, .. } => {
                 let rows = calls.iter().map(|(_, call)| match (&*call.function.name, &call.arguments[..]) {
@@ -76,6 +77,7 @@ impl Statistics {
                 let count = count.as_ref().and_then(constant).and_then(Datum::as_int);
                 self.rows(input).min(count.map_or(f64::MAX, |count| count as f64))
             }
+            Relation::TopSort { input, count, .. } => self.rows(input).min(*count as f64),
             Relation::With { input, .. } => self.rows(input),
             Relation::RecursiveUnion { initial, .. } => self.rows(&initial.input) * UNKNOWN_ROWS * UNKNOWN_ROWS,
             _ => relation.inputs().into_iter().map(|input| self.rows(input)).sum(),
@@ -83,9 +85,12 @@ impl Statistics {
         rows.clamp(1.0, u64::MAX as f64)
     }
 
-    /// Returns the approximate number of keys of a lookup.
-    pub(super) fn key_count(&self, keys: &[Vec<Expr>]) -> f64 {
-        keys.iter().map(|arrays| arrays.iter().map(|array| self.length(array)).product::<f64>()).sum()
+    /// Returns the approximate number of ranges for which the conditions on an index stand.
+    pub(super) fn key_count(&self, conditions: &[KeyCondition]) -> f64 {
+        let count = |condition: &KeyCondition| {
+            condition.prefix.iter().flatten().map(|array| self.length(array)).product::<f64>()
+        };
+        conditions.iter().map(count).sum()
     }
 
     fn length(&self, array: &Expr) -> f64 {
@@ -106,12 +111,6 @@ fn selectivity(condition: &Expr) -> f64 {
 
 fn series_length(start: &Expr, stop: &Expr) -> Option<f64> {
     Some(constant(start)?.as_int()?.abs_diff(constant(stop)?.as_int()?) as f64 + 1.0)
-}
-
-/// Returns whether a table has at most one row for each key of its index.
-fn is_unique(table: &TableRef) -> bool {
-    let primary_key = table.0.primary_key();
-    !primary_key.is_empty() && primary_key.iter().all(|column| table.0.index_columns().contains(column))
 }
 
 pub(super) fn node_count(root: Node<'_>) -> usize {
@@ -144,8 +143,10 @@ pub(super) fn has_few_rows(root: &Relation) -> bool {
 fn row_bound(relation: &Relation) -> Option<f64> {
     let is_list = |array: &Expr| matches!(array.kind, ExprKind::Constant(_) | ExprKind::Array(_));
     let bound = match relation {
-        Relation::Lookup { table, keys, .. } if is_unique(table) && keys.iter().flatten().all(is_list) => {
-            Statistics::default().key_count(keys)
+        Relation::IndexScan { access, .. }
+            if access.is_key_lookup() && relation.expressions().into_iter().all(is_list) =>
+        {
+            Statistics::default().key_count(&access.conditions)
         }
         Relation::Values { rows, .. } => rows.len() as f64,
         Relation::Join { left, right, .. } | Relation::HashJoin { left, right, .. } => {

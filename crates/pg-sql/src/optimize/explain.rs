@@ -1,7 +1,7 @@
 //! Describes a plan, with PostgreSQL's names for the operators that it also has.
 
 use super::cost::Statistics;
-use crate::plan::{Expr, ExprKind, JoinKind, Relation, SetOperator};
+use crate::plan::{Expr, ExprKind, IndexAccess, JoinKind, Relation, ScanDirection, SetOperator};
 
 /// Returns a line for each operator. Inputs and subqueries are indented below it.
 pub(super) fn explain(root: &Relation) -> Vec<String> {
@@ -36,6 +36,17 @@ impl Description {
     }
 }
 
+fn access_name(access: &IndexAccess) -> String {
+    if access.is_key_lookup() {
+        return "Key Lookup".to_owned();
+    }
+    let direction = if access.direction == Some(ScanDirection::Backward) { " Backward" } else { "" };
+    match &access.index.0.layout().name {
+        Some(name) => format!("Index Scan{direction} using {name}"),
+        None => format!("Range Scan{direction}"),
+    }
+}
+
 fn name(relation: &Relation) -> String {
     let join = |algorithm: &str, kind: JoinKind| match kind {
         JoinKind::Inner => format!("{algorithm} Join"),
@@ -43,7 +54,7 @@ fn name(relation: &Relation) -> String {
     };
     let name = match relation {
         Relation::Scan { table, .. } => return format!("Seq Scan on {}", table.0.name()),
-        Relation::Lookup { table, .. } => return format!("Key Lookup on {}", table.0.name()),
+        Relation::IndexScan { table, access, .. } => return format!("{} on {}", access_name(access), table.0.name()),
         Relation::Join { kind, .. } => return join("Nested Loop", *kind),
         Relation::HashJoin { kind, keys, .. } => {
             return join(if keys.is_empty() { "Nested Loop" } else { "Hash" }, *kind);

@@ -1,8 +1,9 @@
 //! Moves conditions towards the tables, and chooses how the rows that satisfy them are found.
 
+use super::access::{self, Choice, PROBE_COST, TableRead};
 use super::conditions::{can_fail, conjunction, constant, into_conjuncts, is_independent, take};
 use super::cost::{Statistics, node_count};
-use super::{joins, limits, lookup};
+use super::{joins, limits};
 use crate::plan::{ColumnId, ColumnSet, Expr, ExprKind, HashKey, Node, Operand, Relation};
 
 /// The size of the largest expression that replaces a column, and of the largest condition in which it does. Without a
@@ -123,25 +124,39 @@ fn add_filter(relation: &mut Relation, mut conditions: Vec<Expr>, statistics: &S
     if conditions.iter().any(|condition| constant(condition).is_some()) {
         *relation = Relation::Values { columns: relation.output_columns().into_iter().collect(), rows: Vec::new() };
     } else if !conditions.is_empty() {
-        if !lookup::use_index(relation, &conditions, 1.0, statistics) {
-            add_cache(relation, &mut conditions);
-        }
+        choose_access(relation, &mut conditions, statistics);
         for condition in &mut conditions {
-            lookup::use_index_for_membership(condition, relation, statistics);
+            access::use_index_for_membership(condition, relation, statistics);
         }
         relation.wrap(|input| Relation::Filter { input, condition: conjunction(conditions) });
     }
 }
 
-/// Buffers a relation that is uncorrelated while its conditions are not, because it is read for each outer row.
-fn add_cache(relation: &mut Relation, conditions: &mut Vec<Expr>) {
+/// Chooses an index or a buffer. The number of executions is not known yet, so the choice must suit a large one.
+fn choose_access(relation: &mut Relation, conditions: &mut Vec<Expr>, statistics: &Statistics) {
     let columns = relation.output_columns();
-    let is_correlated = |expr: &Expr| !expr.references().columns.is_subset(&columns);
-    if !conditions.iter().any(is_correlated) {
-        return;
+    let is_cheaper = |read: &TableRead, choice: &Choice| read.is_cheaper_than_one_read(choice, 1.0);
+    if !conditions.iter().any(|condition| is_correlated(condition, &columns)) {
+        access::use_index(relation, conditions, statistics, is_cheaper);
+    } else if !access::use_index(relation, conditions, statistics, |read, choice| {
+        choice.cost <= PROBE_COST && is_cheaper(read, choice)
+    }) {
+        let fixed: Vec<Expr> =
+            conditions.iter().filter(|condition| !is_correlated(condition, &columns)).cloned().collect();
+        access::use_index(relation, &fixed, statistics, is_cheaper);
+        add_cache(relation, conditions, &columns);
     }
+}
+
+fn is_correlated(expr: &Expr, columns: &ColumnSet) -> bool {
+    !expr.references().columns.is_subset(columns)
+}
+
+/// Buffers a relation that is uncorrelated while its conditions are not, because it is read for each outer row.
+fn add_cache(relation: &mut Relation, conditions: &mut Vec<Expr>, columns: &ColumnSet) {
+    let is_correlated = |expr: &Expr| is_correlated(expr, columns);
     let references = relation.references();
-    let keys = conditions.iter().filter_map(|condition| HashKey::new(condition, &columns));
+    let keys = conditions.iter().filter_map(|condition| HashKey::new(condition, columns));
     let keys: Vec<_> = keys
         .filter(|key| is_correlated(&key.probe) && !key.probe.has_subquery() && !key.stored.has_subquery())
         .collect();

@@ -2,15 +2,14 @@
 
 use weir_pg_types::Comparison;
 
+use super::access::{self, BUFFERED_ROW_COST, Choice, PROBE_COST, TableRead};
 use super::conditions::{boolean, conjunction, constant, extract_independent, into_conjuncts, rejects_nulls};
-use super::cost::Statistics;
-use super::{filters, lookup};
+use super::cost::{LARGE_INPUT_ROWS, Statistics};
+use super::filters;
 use crate::plan::{ColumnSet, Expr, ExprKind, HashKey, JoinKind, Relation};
 
 /// The number of rows up to which either input may be buffered, so that the result keeps the order of the left one.
 const SMALL_INPUT_ROWS: f64 = 1e3;
-/// The number of rows above which an input might not fit in memory.
-const LARGE_INPUT_ROWS: f64 = 1e6;
 
 /// Chooses the operators for a join, and removes the conditions on its result that they apply.
 pub(super) fn place(relation: &mut Relation, conditions: &mut Vec<Expr>, statistics: &Statistics) {
@@ -154,9 +153,15 @@ fn join(
     let right_rows = statistics.rows(&right);
     let right_references = right.references();
     let is_lateral = !right_references.columns.is_disjoint(&left.output_columns());
-    // Lookups are slower than a hash table that fits in memory, but they need none.
-    let lookup_count = if left_rows.min(right_rows) > LARGE_INPUT_ROWS { 1.0 } else { left_rows };
-    if is_lateral || (kind != JoinKind::Full && lookup::use_index(&mut right, &conditions, lookup_count, statistics)) {
+    let right_columns = right.output_columns();
+    let prefers_index = |read: &TableRead, choice: &Choice| {
+        let has_hash_key = conditions.iter().any(|condition| HashKey::new(condition, &right_columns).is_some());
+        read.is_cheaper_than_one_read(choice, left_rows)
+            // Lookups are slower than a hash table that fits in memory, but they need none.
+            || (left_rows.min(right_rows) > LARGE_INPUT_ROWS && choice.cost <= PROBE_COST)
+            || (!has_hash_key && choice.cost < right_rows * BUFFERED_ROW_COST)
+    };
+    if is_lateral || (kind != JoinKind::Full && access::use_index(&mut right, &conditions, statistics, prefers_index)) {
         return Relation::Join {
             kind,
             left: Box::new(left),

@@ -4,15 +4,18 @@
 //!
 //! Invariant: the optimiser raises no error. An expression that fails stays in the plan, and fails if a row reaches it.
 
+mod access;
 mod conditions;
 mod cost;
 mod explain;
 mod filters;
 mod inline;
 mod joins;
+mod key_conditions;
 mod limits;
-mod lookup;
+mod order;
 mod prune;
+mod refine;
 mod simplify;
 
 use weir_pg_types::{Context, Datum, Type};
@@ -50,6 +53,7 @@ impl Plan {
             }
         });
         choose_operators(&mut root);
+        refine::refine(&mut root, 1.0, &statistics);
         prune::prune(&mut root, &mut output.iter().copied().collect());
         Self { root, output, column_types: query.column_types.clone() }
     }

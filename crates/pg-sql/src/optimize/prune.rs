@@ -5,7 +5,7 @@ use crate::plan::{ColumnSet, Expr, ExprKind, Relation, SetOperator};
 /// Prunes a relation of which later operators use the columns in `used`, and adds those that it uses itself.
 pub(super) fn prune(relation: &mut Relation, used: &mut ColumnSet) {
     match relation {
-        Relation::Scan { columns, .. } | Relation::Lookup { columns, .. } => {
+        Relation::Scan { columns, .. } | Relation::IndexScan { columns, .. } => {
             columns.retain(|(column, _)| used.contains(column));
         }
         Relation::Project { input, columns } => {

@@ -4,6 +4,7 @@
 //! inputs, and to those of any enclosing subquery expression or join, which makes it correlated.
 
 mod conditions;
+mod index;
 mod properties;
 mod traverse;
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use weir_pg_catalog::Table;
 use weir_pg_types::{Comparison, Datum, Function, Modifier, Type};
 
+pub use index::{IndexAccess, IndexRef, KeyCondition, ScanDirection};
 pub use properties::{ColumnSet, References};
 pub use traverse::Node;
 
@@ -324,9 +326,8 @@ pub enum Relation {
         is_distinct: bool,
         columns: Vec<ColumnId>,
     },
-    /// Chosen by the optimiser: a `Scan` of at least the rows with certain keys. Each entry of `keys` has an array for each
-    /// index column, and stands for all combinations of their elements.
-    Lookup { table: TableRef, columns: Vec<(ColumnId, usize)>, keys: Vec<Vec<Expr>> },
+    /// Chosen by the optimiser: a `Scan` of at least the rows that `access` describes.
+    IndexScan { table: TableRef, columns: Vec<(ColumnId, usize)>, access: Box<IndexAccess> },
     /// Chosen by the optimiser: at least the rows that match `keys`, from an input that is buffered for repeated reading.
     Cache { input: Box<Relation>, keys: Vec<HashKey> },
     /// Chosen by the optimiser: a `Join` on `keys` and `condition` that buffers `right`, which does not refer to `left`.

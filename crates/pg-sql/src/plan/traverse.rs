@@ -70,7 +70,7 @@ macro_rules! accessors {
             pub fn $inputs(&$($mut)? self) -> Vec<&$($mut)? Relation> {
                 use Relation::*;
                 match self {
-                    Scan { .. } | Lookup { .. } | Values { .. } | CteScan { .. } => Vec::new(),
+                    Scan { .. } | IndexScan { .. } | Values { .. } | CteScan { .. } => Vec::new(),
                     Filter { input, .. }
                     | Project { input, .. }
                     | ProjectSet { input, .. }
@@ -94,7 +94,13 @@ macro_rules! accessors {
                 let mut found = Vec::new();
                 match self {
                     Scan { .. } | CteScan { .. } | SetOperation { .. } | With { .. } | RecursiveUnion { .. } => {}
-                    Values { rows, .. } | Lookup { keys: rows, .. } => found.extend(rows.$iter().flatten()),
+                    Values { rows, .. } => found.extend(rows.$iter().flatten()),
+                    IndexScan { access, .. } => {
+                        for condition in access.conditions.$iter() {
+                            found.extend(condition.prefix.$iter().flatten());
+                            found.extend(condition.bounds.$iter().map(|(_, value)| value));
+                        }
+                    }
                     Filter { condition, .. } | Join { condition, .. } => found.push(condition),
                     Project { columns, .. } => found.extend(columns.$iter().map(|(_, value)| value)),
                     ProjectSet { calls, .. } => found.extend(calls.$iter().flat_map(|(_, call)| call.arguments.$iter())),
@@ -162,7 +168,7 @@ impl Relation {
             columns.iter().map(|(id, _)| *id)
         }
         match self {
-            Self::Scan { columns, .. } | Self::Lookup { columns, .. } => ids(columns).collect(),
+            Self::Scan { columns, .. } | Self::IndexScan { columns, .. } => ids(columns).collect(),
             Self::Values { columns, .. }
             | Self::SetOperation { columns, .. }
             | Self::CteScan { columns, .. }

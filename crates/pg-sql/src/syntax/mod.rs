@@ -17,7 +17,7 @@ use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
-use weir_pg_types::{Error, Result, SqlState};
+use weir_pg_types::{Error, Result, SqlState, Type};
 
 use dialect::QueryDialect;
 pub(crate) use dialect::is_reserved;
@@ -25,7 +25,7 @@ pub(crate) use form::{Form, JsonClause, VARIADIC, call, function, plain_argument
 pub(crate) use rewrite::{base_and_exclusion, is_moved_count};
 use survey::Survey;
 pub(crate) use survey::parameter_index;
-pub use tokens::{CasedNames, Statement, is_read, is_word, may_read_tables, split, text_from};
+pub use tokens::{CasedNames, Statement, is_read, is_word, may_read_tables, may_write_tables, split, text_from};
 
 /// The maximum number of keywords and operators in a query, which bounds the depth of its syntax tree.
 const OPERATORS_MAX: usize = 10_000;
@@ -58,6 +58,8 @@ pub struct ParsedQuery {
     pub parameter_count: usize,
     /// The distinct tables that the query names, without its common table expressions.
     pub tables: Vec<TableName>,
+    /// The columns of a table to which the result is assigned, with their names. It is empty for an ordinary query.
+    pub targets: Vec<(String, Type)>,
 }
 
 /// The options of `EXPLAIN`.
@@ -109,7 +111,7 @@ impl Read {
             let explain = consume_word(&mut parser, "explain").then(|| explain_options(&mut parser)).transpose()?;
             let query = parser.parse_query().map_err(syntax_error)?;
             let Survey { parameter_count, tables, .. } = Survey::of(&*query)?;
-            Self::Query(ParsedQuery { query, explain, parameter_count, tables })
+            Self::Query(ParsedQuery { query, explain, parameter_count, tables, targets: Vec::new() })
         };
         parser.expect_token(&Token::EOF).map_err(syntax_error)?;
         Ok(read)
@@ -155,11 +157,23 @@ pub(crate) fn table_names(query: &ast::Query) -> Result<Vec<TableName>> {
 
 fn query_parser(dialect: &QueryDialect, tokens: Vec<TokenWithSpan>) -> Result<Parser<'_>> {
     let is_operand = |token: &Token| match token {
-        Token::Word(word) => word.keyword == Keyword::NoKeyword,
-        Token::Comma | Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => true,
+        Token::Word(word) => {
+            matches!(word.keyword, Keyword::NoKeyword | Keyword::NULL | Keyword::TRUE | Keyword::FALSE)
+        }
+        // The parser limits the depth of parentheses, and a long list of VALUES has many.
+        Token::LParen
+        | Token::RParen
+        | Token::Comma
+        | Token::Number(..)
+        | Token::SingleQuotedString(_)
+        | Token::Placeholder(_) => true,
         _ => false,
     };
-    if tokens.iter().filter(|token| !is_operand(&token.token)).count() > OPERATORS_MAX {
+    // The parser recurses without a limit for joins whose conditions all follow the last table.
+    let is_join = |token: &&TokenWithSpan| matches!(&token.token, Token::Word(word) if word.keyword == Keyword::JOIN);
+    if tokens.iter().filter(|token| !is_operand(&token.token)).count() > OPERATORS_MAX
+        || tokens.iter().filter(is_join).count() > DEPTH_MAX
+    {
         return Err(too_complex());
     }
     Ok(Parser::new(dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(rewrite::rewrite(tokens)?))

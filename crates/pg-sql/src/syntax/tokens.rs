@@ -158,14 +158,20 @@ pub fn is_read(tokens: &[TokenWithSpan]) -> bool {
 /// Returns whether `text` may be a query over one of the `tables`. It only looks for words, so it needs little memory
 /// for any input.
 pub fn may_read_tables<'a>(text: &str, tables: impl Iterator<Item = &'a str>) -> bool {
+    !is_change(text) && has_words(text, &["select", "subscribe", "table"], tables)
+}
+
+/// Like [`may_read_tables`], for a statement that changes the rows of one of the `tables`.
+pub fn may_write_tables<'a>(text: &str, tables: impl Iterator<Item = &'a str>) -> bool {
+    has_words(text, &["insert", "update", "delete", "truncate"], tables)
+}
+
+fn has_words<'a>(text: &str, verbs: &[&str], tables: impl Iterator<Item = &'a str>) -> bool {
     let words = |text| str::split(text, |character: char| !character.is_alphanumeric() && character != '_');
     let names: HashSet<String> =
         tables.filter_map(|name| words(name).rfind(|word| !word.is_empty())).map(str::to_lowercase).collect();
-    let is_verb = |word: &str| ["select", "subscribe", "table"].iter().any(|verb| word.eq_ignore_ascii_case(verb));
-    !names.is_empty()
-        && !is_change(text)
-        && words(text).any(is_verb)
-        && words(text).any(|word| names.contains(&word.to_lowercase()))
+    let is_verb = |word: &str| verbs.iter().any(|verb| word.eq_ignore_ascii_case(verb));
+    !names.is_empty() && words(text).any(is_verb) && words(text).any(|word| names.contains(&word.to_lowercase()))
 }
 
 /// Returns whether a text begins like a statement that must work even if the query server does not.

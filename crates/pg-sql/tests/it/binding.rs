@@ -55,6 +55,8 @@ fn forms_of_other_dialects_are_accepted_where_postgresql_fails() {
         ("SELECT count(*) FROM t LEFT ANTI JOIN (VALUES (2)) u (n) ON n = k", "2"),
         ("SELECT count() FROM t JOIN t u WHERE t.v <=> u.v", "3"),
         ("SELECT k, v FROM t WHERE k = 2 UNION ALL BY NAME SELECT 5 AS n, 3 AS k ORDER BY k", "2|c|; 3||5"),
+        ("SELECT 60::timestamp, 1500::timestamp(3), 31::date", "1970-01-01 00:01:00|1970-01-01 00:00:01.5|1970-02-01"),
+        ("SELECT CAST(4000000000 AS INT UNSIGNED), extract(dayofweek FROM ts) FROM t LIMIT 1", "4000000000|0"),
         ("SELECT ts::bigint, ts::timestamp(3)::bigint FROM t LIMIT 1", "1798978020000000|1798978020000"),
         ("SELECT CASE WHEN k = 1 THEN k ELSE v END, 'ab'::varbinary(4) FROM t ORDER BY 1 DESC LIMIT 1", "c|\\x6162"),
         ("SELECT k FROM t UNION SELECT 3 ORDER BY -k", "3; 2; 1"),

@@ -1,13 +1,13 @@
 //! Compares random queries with PostgreSQL, to test the optimiser's rewrites in combination.
 //!
-//! All values are small integers, and no expression can fail. Each round gives the tables other estimates of their sizes,
-//! so that the plans vary. `GENERATED_ROUNDS` runs more rounds.
+//! All values are small integers, and no expression can fail. Each round gives the tables other estimates of their sizes
+//! and other indexes, so that the plans vary. `GENERATED_ROUNDS` runs more rounds.
 
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use weir_pg_catalog::Table;
+use weir_pg_catalog::{IndexColumn, Table};
 
 use crate::database::Database;
 use crate::indexed::IndexedTable;
@@ -53,6 +53,16 @@ impl Generator {
     fn name(&mut self) -> String {
         self.name_count += 1;
         format!("r{}", self.name_count)
+    }
+
+    fn indexes(&mut self, table: &dyn Table) -> Vec<Vec<IndexColumn>> {
+        let Some((_, names)) = TABLES.iter().find(|(name, _)| *name == table.name()) else { return Vec::new() };
+        let column = |generator: &mut Self| {
+            let name = generator.pick(names);
+            let position = table.columns().iter().position(|column| &*column.name == name).unwrap();
+            IndexColumn { position, is_descending: generator.below(2) == 0, has_nulls_first: generator.below(2) == 0 }
+        };
+        (0..self.below(5)).map(|_| (0..1 + self.below(2)).map(|_| column(self)).collect()).collect()
     }
 
     fn constant(&mut self) -> String {
@@ -220,7 +230,8 @@ fn random_queries_have_the_answers_of_postgresql() {
     for seed in 0..std::env::var("GENERATED_ROUNDS").map_or(ROUNDS, |rounds| rounds.parse().unwrap()) {
         let mut generator = Generator { random: StdRng::seed_from_u64(seed), name_count: 0, ctes: Vec::new() };
         let resize = |table: &Arc<dyn Table>| {
-            Arc::new(IndexedTable::new(Arc::clone(table), generator.pick(&[1, 40, 5_000, 10_000_000]))) as _
+            let indexes = generator.indexes(&**table);
+            Arc::new(IndexedTable::new(Arc::clone(table), generator.pick(&[1, 40, 5_000, 10_000_000]), indexes)) as _
         };
         let tables = tables.iter().map(resize).collect();
         oracle.weir = Arc::new(Database { tables });

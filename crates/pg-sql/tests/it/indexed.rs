@@ -1,41 +1,70 @@
-//! A table in memory that has an index, and counts what queries read.
+//! A table in memory that has indexes, and counts what queries read.
 
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::ops::RangeBounds;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{self, AtomicUsize};
 
-use weir_pg_catalog::{Column, MemoryTable, RowSource, Table};
+use weir_pg_catalog::{Column, Index, IndexColumn, IndexLayout, KeyRange, RowSource, Table};
 use weir_pg_types::{Datum, Result};
 
-/// A table whose lookups return exactly the rows with the keys.
+/// A table whose indexes return exactly the rows in their ranges.
 pub(crate) struct IndexedTable {
     table: Arc<dyn Table>,
-    rows_by_key: BTreeMap<Vec<Datum>, Vec<Datum>>,
+    indexes: Vec<Arc<dyn Index>>,
     row_estimate: u64,
-    /// The number of values that scans and lookups have returned. A row without columns counts as one.
+    /// The number of values that scans have returned. A row without columns counts as one.
+    values_read: Arc<AtomicUsize>,
+}
+
+struct SortedRows {
+    layout: IndexLayout,
+    rows: Vec<Vec<Datum>>,
     values_read: Arc<AtomicUsize>,
 }
 
 impl IndexedTable {
-    /// Indexes a table by its primary key.
-    pub(crate) fn new(table: Arc<dyn Table>, row_estimate: u64) -> Self {
+    /// Indexes a table by its primary key, and by each list of `secondary` columns.
+    pub(crate) fn new(table: Arc<dyn Table>, row_estimate: u64, secondary: Vec<Vec<IndexColumn>>) -> Self {
         let positions: Vec<usize> = (0..table.columns().len()).collect();
         let mut source = Arc::clone(&table).scan(&positions).unwrap();
         let mut values = Vec::new();
         while source.next_batch(&mut values).unwrap().is_some() {}
-        let key = |row: &[Datum]| table.primary_key().iter().map(|position| row[*position].clone()).collect();
-        let rows_by_key = values.chunks(positions.len()).map(|row| (key(row), row.to_vec())).collect();
-        Self { table, rows_by_key, row_estimate, values_read: Arc::default() }
+        let values_read = Arc::<AtomicUsize>::default();
+        let primary = IndexLayout {
+            name: Some(format!("{}_pkey", table.name())),
+            columns: table.primary_key().iter().copied().map(IndexColumn::ascending).collect(),
+            is_unique: true,
+            is_clustered: true,
+        };
+        let secondary = secondary.into_iter().enumerate().map(|(number, columns)| IndexLayout {
+            name: Some(format!("{}_{number}", table.name())),
+            columns,
+            ..IndexLayout::default()
+        });
+        let index = |layout: IndexLayout| {
+            let mut rows: Vec<_> = values.chunks(positions.len()).map(<[Datum]>::to_vec).collect();
+            rows.sort_by(|one, other| compare(&layout.columns, one, other));
+            Arc::new(SortedRows { layout, rows, values_read: Arc::clone(&values_read) }) as _
+        };
+        let layouts = [primary].into_iter().chain(secondary).filter(|layout| !layout.columns.is_empty());
+        let indexes = layouts.map(index).collect();
+        Self { table, indexes, row_estimate, values_read }
     }
 
     /// Returns the number of values that have been read since the last call.
     pub(crate) fn take_values_read(&self) -> usize {
-        self.values_read.swap(0, Ordering::Relaxed)
+        self.values_read.swap(0, atomic::Ordering::Relaxed)
     }
+}
 
-    fn counted(&self, source: Box<dyn RowSource>) -> Box<dyn RowSource> {
-        Box::new(CountedSource { source, values_read: Arc::clone(&self.values_read) })
-    }
+fn compare(columns: &[IndexColumn], one: &[Datum], other: &[Datum]) -> Ordering {
+    let order = |column: &IndexColumn| {
+        let values = [&one[column.position], &other[column.position]];
+        let is_reversed = if values.contains(&&Datum::Null) { column.has_nulls_first } else { column.is_descending };
+        if is_reversed { values[1].cmp(values[0]) } else { values[0].cmp(values[1]) }
+    };
+    columns.iter().map(order).fold(Ordering::Equal, Ordering::then)
 }
 
 impl Table for IndexedTable {
@@ -56,16 +85,58 @@ impl Table for IndexedTable {
     }
 
     fn scan(self: Arc<Self>, columns: &[usize]) -> Result<Box<dyn RowSource>> {
-        Ok(self.counted(Arc::clone(&self.table).scan(columns)?))
+        let source = Arc::clone(&self.table).scan(columns)?;
+        Ok(Box::new(CountedSource { source, values_read: Arc::clone(&self.values_read) }))
     }
 
-    fn index_columns(&self) -> &[usize] {
-        self.primary_key()
+    fn indexes(&self) -> &[Arc<dyn Index>] {
+        &self.indexes
+    }
+}
+
+impl SortedRows {
+    fn contains(&self, range: &KeyRange, row: &[Datum]) -> bool {
+        let value = |place: usize| &row[self.layout.columns[place].position];
+        let is_within =
+            |bounds: &(_, _)| !value(range.prefix.len()).is_null() && bounds.contains(value(range.prefix.len()));
+        range.prefix.iter().enumerate().all(|(place, wanted)| value(place) == wanted)
+            && range.bounds.as_ref().is_none_or(is_within)
+    }
+}
+
+impl Index for SortedRows {
+    fn layout(&self) -> &IndexLayout {
+        &self.layout
     }
 
-    fn lookup(self: Arc<Self>, columns: &[usize], keys: &[Vec<Datum>]) -> Result<Box<dyn RowSource>> {
-        let rows = keys.iter().filter_map(|key| self.rows_by_key.get(key)).cloned().collect();
-        Ok(self.counted(Arc::new(MemoryTable::new(self.name(), Vec::new(), Vec::new(), rows)).scan(columns)?))
+    fn scan(&self, ranges: &[KeyRange], is_backward: bool, columns: &[usize]) -> Result<Box<dyn RowSource>> {
+        let rows = self.rows.iter().filter(|row| ranges.iter().any(|range| self.contains(range, row)));
+        let mut rows: Vec<Vec<Datum>> =
+            rows.map(|row| columns.iter().map(|column| row[*column].clone()).collect()).collect();
+        if !is_backward {
+            rows.reverse();
+        }
+        Ok(Box::new(CountedSource { source: Box::new(RowStack(rows)), values_read: Arc::clone(&self.values_read) }))
+    }
+
+    fn rows_in(&self, range: &KeyRange) -> f64 {
+        self.rows.iter().filter(|row| self.contains(range, row)).count() as f64
+    }
+
+    fn rows_per_prefix(&self, length: usize) -> f64 {
+        let groups = self.rows.chunk_by(|one, other| compare(&self.layout.columns[..length], one, other).is_eq());
+        self.rows.len() as f64 / groups.count().max(1) as f64
+    }
+}
+
+/// Returns its last row in each batch.
+struct RowStack(Vec<Vec<Datum>>);
+
+impl RowSource for RowStack {
+    fn next_batch(&mut self, values: &mut Vec<Datum>) -> Result<Option<usize>> {
+        let Some(row) = self.0.pop() else { return Ok(None) };
+        values.extend(row);
+        Ok(Some(1))
     }
 }
 
@@ -78,7 +149,7 @@ impl RowSource for CountedSource {
     fn next_batch(&mut self, values: &mut Vec<Datum>) -> Result<Option<usize>> {
         let start = values.len();
         let row_count = self.source.next_batch(values)?;
-        self.values_read.fetch_add((values.len() - start).max(row_count.unwrap_or(0)), Ordering::Relaxed);
+        self.values_read.fetch_add((values.len() - start).max(row_count.unwrap_or(0)), atomic::Ordering::Relaxed);
         Ok(row_count)
     }
 }

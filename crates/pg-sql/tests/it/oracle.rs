@@ -109,7 +109,7 @@ impl Oracle {
             .map(|row| row.iter().zip(&columns).map(parse).collect())
             .collect();
         let table = Arc::new(MemoryTable::new(name, columns, primary_key, rows));
-        Arc::new(IndexedTable::new(Arc::clone(&table) as _, table.row_estimate()))
+        Arc::new(IndexedTable::new(Arc::clone(&table) as _, table.row_estimate(), Vec::new()))
     }
 
     /// Runs all queries in one session of psql.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use weir_pg_catalog::{Column, MemoryTable};
+use weir_pg_catalog::{Column, IndexColumn, MemoryTable};
 use weir_pg_sql::optimize::is_simple;
 use weir_pg_types::{Datum, Type};
 
@@ -19,11 +19,22 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        Self::with(|_| Vec::new())
+    }
+
+    /// Adds the indexes `(kind, other DESC)` and `(other)` to `orders`.
+    fn indexed() -> Self {
+        let descending = IndexColumn { position: 1, is_descending: true, has_nulls_first: true };
+        let indexes = vec![vec![IndexColumn::ascending(2), descending], vec![IndexColumn::ascending(1)]];
+        Self::with(|name| if name == "orders" { indexes.clone() } else { Vec::new() })
+    }
+
+    fn with(secondary: impl Fn(&str) -> Vec<Vec<IndexColumn>>) -> Self {
         let tables = [("users", vec![0]), ("orders", vec![0]), ("pairs", vec![0, 2])].map(|(name, key)| {
             let columns = ["id", "other", "kind"].map(|name| Column::new(name, Type::INT4));
             let row = |id: i64| [id, ROWS as i64 + 1 - id, id % 4].map(Datum::Int).to_vec();
             let table = MemoryTable::new(name, columns.into(), key, (1..=ROWS as i64).map(row).collect());
-            Arc::new(IndexedTable::new(Arc::new(table), ROWS as u64))
+            Arc::new(IndexedTable::new(Arc::new(table), ROWS as u64, secondary(name)))
         });
         Self {
             database: Arc::new(Database { tables: tables.iter().map(|table| Arc::clone(table) as _).collect() }),
@@ -86,6 +97,59 @@ fn conditions_on_the_key_read_only_its_rows() {
 }
 
 #[test]
+fn prefixes_ranges_and_orders_read_only_their_part_of_an_index() {
+    let fixture = Fixture::indexed();
+    for (sql, row_count) in [
+        ("SELECT * FROM pairs WHERE id = $1", 1),
+        ("SELECT * FROM users WHERE id > 3 AND 6 >= id AND id > 1", 3),
+        ("SELECT * FROM users WHERE id < 3 OR id BETWEEN 1999 AND 5000 OR id = 2", 4),
+        ("SELECT * FROM users WHERE id IS NULL", 0),
+        ("SELECT * FROM orders WHERE other IN (5, 6, $1)", 3),
+        ("SELECT * FROM orders WHERE kind = 1 AND other < 12", 2),
+        ("SELECT * FROM users ORDER BY id DESC LIMIT 2 OFFSET 1", 2),
+        ("SELECT * FROM users WHERE kind = 1 ORDER BY id, other LIMIT 2", 2),
+        ("SELECT * FROM pairs WHERE (id, kind) > (500, 0) ORDER BY id, kind LIMIT 3", 3),
+        ("SELECT * FROM orders WHERE kind = 2 ORDER BY other LIMIT 3", 3),
+        ("SELECT * FROM orders WHERE other > 0 ORDER BY other DESC NULLS LAST, -kind LIMIT 3", 3),
+        ("SELECT min(id), max(other), max(id) FROM orders", 1),
+        ("SELECT max(other) FROM orders WHERE kind = 3", 1),
+        ("SELECT * FROM users u JOIN orders o ON o.other = u.id WHERE u.id < 3", 2),
+        ("SELECT * FROM users u JOIN pairs p ON p.id BETWEEN u.id AND u.id + 1 WHERE u.id < 3", 4),
+        ("SELECT (SELECT count(*) FROM pairs WHERE id < u.id) FROM users u WHERE id = 3", 1),
+        (
+            "SELECT * FROM users u, LATERAL (SELECT * FROM orders WHERE kind = u.kind ORDER BY other LIMIT 2) s WHERE u.id = 1",
+            2,
+        ),
+    ] {
+        let (rows, values_read) = fixture.run(sql);
+        assert_eq!(rows, row_count, "{sql}");
+        assert!(values_read <= 24, "{sql} reads {values_read} values:\n{}", fixture.explain(sql));
+    }
+    let expected = "\
+Limit  (rows=3)
+  ->  Project  (rows=500)
+        ->  Filter  (rows=500)
+              ->  Index Scan Backward using orders_0 on orders  (rows=500)";
+    assert_eq!(fixture.explain("SELECT * FROM orders WHERE kind = 2 ORDER BY other LIMIT 3"), expected);
+}
+
+#[test]
+fn a_large_outer_side_does_not_read_a_large_range_for_each_row() {
+    let fixture = Fixture::indexed();
+    for sql in [
+        "SELECT FROM users u JOIN orders o ON o.kind = u.kind AND o.id + 0 = u.id",
+        "SELECT FROM users u JOIN pairs p ON p.other = u.id AND p.id > u.kind",
+        "SELECT (SELECT count(*) FROM pairs WHERE other = u.id AND id > 5) FROM users u",
+        "SELECT (SELECT count(*) FROM pairs WHERE other = u.id AND id > u.kind) FROM users u",
+        "SELECT (SELECT min(id) FROM pairs WHERE other = u.id) FROM users u",
+        "SELECT (SELECT max(id) FROM pairs WHERE id < u.id) FROM users u",
+    ] {
+        let (_, values_read) = fixture.run(sql);
+        assert!(values_read <= 12 * ROWS, "{sql} reads {values_read} values:\n{}", fixture.explain(sql));
+    }
+}
+
+#[test]
 fn subqueries_do_not_read_their_tables_for_each_row() {
     let fixture = Fixture::new();
     for (sql, row_count) in [
@@ -114,7 +178,7 @@ fn unused_columns_and_subqueries_are_not_read() {
 
 #[test]
 fn a_limit_postpones_subqueries() {
-    let sql = "SELECT id, (SELECT kind FROM orders WHERE id = u.id) FROM users u ORDER BY id DESC LIMIT 3";
+    let sql = "SELECT id, (SELECT kind FROM orders WHERE id = u.id) FROM users u ORDER BY -id LIMIT 3";
     assert_eq!(Fixture::new().run(sql), (3, ROWS + 3 * 2));
 }
 

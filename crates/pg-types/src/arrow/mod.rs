@@ -3,6 +3,7 @@
 //! Invariant: reading is exact. Writing rounds only to the scale or the unit of the column, and fails for a value that the
 //! column cannot hold.
 
+mod numerics;
 mod read;
 mod types;
 mod write;
@@ -12,6 +13,7 @@ use arrow::error::ArrowError;
 
 use crate::{Error, SqlState};
 
+pub use numerics::{contains_numeric_type, is_numeric_type, numeric_type, with_decimals, with_numerics};
 pub use read::{append_rows, read_column};
 pub use types::{DECIMAL_DIGITS_MAX, DEFAULT_SCALE, arrow_type, type_of};
 pub use write::write_column;

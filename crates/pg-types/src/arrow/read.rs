@@ -9,7 +9,7 @@ use arrow::datatypes::{
 };
 
 use super::types::{DECIMAL_DIGITS_MAX, arrow_type, type_of};
-use super::{MICROSECONDS_PER_DAY, arrow_error, nanoseconds_per};
+use super::{MICROSECONDS_PER_DAY, arrow_error, is_numeric_type, nanoseconds_per};
 use crate::numbers::Numeric;
 use crate::time::{Date, Interval, Time, Timestamp};
 use crate::{Datum, Error, Result, SqlState};
@@ -125,6 +125,11 @@ fn fill(column: &dyn ArrowArray, slots: Slots<'_>) -> Result<()> {
         DataType::Map(..) => {
             let maps = column.as_map();
             slots.lists(column, maps.value_offsets(), maps.entries())
+        }
+        data_type if is_numeric_type(data_type) => {
+            let texts = column.as_struct().column(0).as_string_opt::<i32>();
+            let texts = texts.ok_or_else(|| Error::unsupported(format!("a column of {data_type}")))?;
+            slots.set(valid_rows(column), |row| Numeric::parse(texts.value(row)).map(Datum::from))
         }
         DataType::Struct(fields) => {
             let mut values = Vec::new();

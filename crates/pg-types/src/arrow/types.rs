@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field as ArrowField, IntervalUnit, TimeUnit};
 
+use super::is_numeric_type;
 use crate::{Field, Modifier, Scalar, Type};
 
 /// The precision of the widest decimal column.
@@ -20,6 +21,7 @@ pub fn type_of(data_type: &DataType) -> (Type, Option<Modifier>) {
         TimeUnit::Microsecond | TimeUnit::Nanosecond => None,
     };
     match data_type {
+        _ if is_numeric_type(data_type) => (Type::NUMERIC, None),
         DataType::Boolean => (Type::BOOL, None),
         DataType::Int8 | DataType::Int16 | DataType::UInt8 => (Type::INT2, None),
         DataType::Int32 | DataType::UInt16 => (Type::INT4, None),

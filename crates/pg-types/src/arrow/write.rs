@@ -13,7 +13,7 @@ use arrow::datatypes::{
     TimeUnit,
 };
 
-use super::{MICROSECONDS_PER_DAY, arrow_error, nanoseconds_per};
+use super::{MICROSECONDS_PER_DAY, arrow_error, is_numeric_type, nanoseconds_per};
 use crate::time::{Date, Interval, Time, Timestamp};
 use crate::{Context, Datum, Error, Result, SqlState, Type, io};
 
@@ -97,6 +97,10 @@ impl<'a> Writer<'a> {
                 let elements = Writer { values: &elements, data_type, target: element.data_type(), ..self }.column()?;
                 let lists = ListArray::try_new(Arc::clone(element), offsets, elements, self.nulls());
                 Ok(Arc::new(lists.map_err(arrow_error)?))
+            }
+            DataType::Struct(fields) if is_numeric_type(self.target) => {
+                let numbers = StructArray::try_new(fields.clone(), vec![self.strings()?], self.nulls());
+                Ok(Arc::new(numbers.map_err(arrow_error)?))
             }
             DataType::Struct(fields) => {
                 let Type::Record(parts) = self.data_type else { return Err(self.unsupported()) };

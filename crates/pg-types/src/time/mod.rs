@@ -21,7 +21,6 @@ mod units;
 mod values;
 mod zone;
 
-pub use input::parse_interval_with_fields;
 pub use output::to_json_text;
 pub use values::{Date, Interval, Time, TimeTz, Timestamp};
 pub use zone::TimeZone;

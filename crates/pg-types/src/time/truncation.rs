@@ -66,7 +66,7 @@ fn truncate(call: &Call<'_>, zone: &TimeZone) -> Result<Datum> {
 }
 
 /// Discards what is less significant than `unit`, which is not a week.
-pub(super) fn truncate_interval(interval: Interval, unit: Unit) -> Interval {
+fn truncate_interval(interval: Interval, unit: Unit) -> Interval {
     match (months_of(unit), microseconds_of(unit)) {
         _ if !interval.is_finite() => interval,
         (Some(length), _) => Interval { months: interval.months / length * length, ..Interval::default() },

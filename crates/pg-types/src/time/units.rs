@@ -49,7 +49,8 @@ impl Unit {
             "timezone" => Self::TimeZone,
             "timezone_h" => Self::TimeZoneHour,
             "timezone_m" => Self::TimeZoneMinute,
-            "dow" => Self::DayOfWeek,
+            // The longer name is an extension.
+            "dow" | "dayofweek" => Self::DayOfWeek,
             "isodow" => Self::IsoDayOfWeek,
             "doy" => Self::DayOfYear,
             "isoyear" => Self::IsoYear,

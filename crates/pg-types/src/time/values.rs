@@ -25,7 +25,8 @@ impl Date {
         self != Self::INFINITY && self != Self::NEGATIVE_INFINITY
     }
 
-    pub(super) fn from_days(days: i64) -> Result<Self> {
+    /// Checks the range of the days since 1970.
+    pub fn from_days(days: i64) -> Result<Self> {
         const END: i64 = CalendarDate::start_of_year(5_874_898).days();
         if (-UNIX_EPOCH_JULIAN_DAY..END).contains(&days) { Ok(Self(days as i32)) } else { Err(out_of_range("date")) }
     }
@@ -118,7 +119,7 @@ impl Timestamp {
     }
 
     /// Checks the range of a finite timestamp. It ends 30 years before that of PostgreSQL, which counts from 2000.
-    pub(super) fn checked(microseconds: i128) -> Result<Self> {
+    pub fn checked(microseconds: i128) -> Result<Self> {
         const START: i64 = -UNIX_EPOCH_JULIAN_DAY * DAY;
         const END: i64 = CalendarDate::start_of_year(294_247).days() * DAY;
         let microseconds = i64::try_from(microseconds).ok().filter(|value| (START..END).contains(value));
@@ -193,7 +194,7 @@ impl Interval {
     }
 
     /// Checks the range of the fields of a finite interval.
-    pub(super) fn checked(months: i128, days: i128, microseconds: i128) -> Result<Self> {
+    pub fn checked(months: i128, days: i128, microseconds: i128) -> Result<Self> {
         let interval = match (months.try_into(), days.try_into(), microseconds.try_into()) {
             (Ok(months), Ok(days), Ok(microseconds)) => Some(Self { months, days, microseconds }),
             _ => None,

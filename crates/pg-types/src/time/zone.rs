@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use chrono::{DateTime, Offset, TimeZone as _, Utc};
-use chrono_tz::{OffsetComponents, TZ_VARIANTS, Tz, TzOffset};
+use weir_time_zones::Zone;
 
 use super::Timestamp;
-use super::calendar::{CalendarDate, SECOND, SECONDS_PER_DAY, is_leap_year, weekday};
+use super::calendar::{SECOND, SECONDS_PER_DAY};
 use super::output::{OffsetStyle, write_offset};
 use crate::{Error, Result, SqlState};
 
@@ -19,7 +18,7 @@ pub struct TimeZone(Rules);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Rules {
-    Region(Tz),
+    Region(Zone),
     /// The name is in the notation of POSIX.
     Fixed {
         name: Arc<str>,
@@ -35,7 +34,7 @@ impl Default for TimeZone {
 
 impl TimeZone {
     /// Coordinated Universal Time.
-    pub const UTC: Self = Self(Rules::Region(Tz::UTC));
+    pub const UTC: Self = Self(Rules::Region(Zone::UTC));
 
     /// Parses a value of the setting `TimeZone`: an IANA name in any case, a number of hours east of Greenwich, or a
     /// POSIX time zone such as `UTC+3`, whose offset is west of Greenwich.
@@ -73,12 +72,12 @@ impl TimeZone {
 
     /// Returns all regions of the IANA database.
     pub fn regions() -> impl Iterator<Item = Self> {
-        TZ_VARIANTS.iter().map(|region| Self(Rules::Region(*region)))
+        Zone::all().map(|region| Self(Rules::Region(region)))
     }
 
     /// Returns whether daylight-saving time is in effect at an instant.
     pub fn is_daylight_saving_at(&self, instant: Timestamp) -> bool {
-        matches!(self.0, Rules::Region(region) if !region_offset(region, instant.seconds()).dst_offset().is_zero())
+        matches!(self.0, Rules::Region(region) if region.is_daylight_saving_at(instant.seconds()))
     }
 
     /// Returns the name, as `SHOW TimeZone` prints it.
@@ -136,8 +135,7 @@ impl TimeZone {
     }
 
     fn region(name: &str) -> Option<Self> {
-        let in_any_case = || TZ_VARIANTS.iter().copied().find(|region| region.name().eq_ignore_ascii_case(name));
-        name.parse().ok().or_else(in_any_case).map(|region| Self(Rules::Region(region)))
+        Zone::named_in_any_case(name).map(|region| Self(Rules::Region(region)))
     }
 
     /// Returns the offset with which [`Self::to_instant`] reads a local date and time.
@@ -151,15 +149,14 @@ impl TimeZone {
     /// Returns the abbreviation that is in use at an instant, such as `CEST`.
     pub fn abbreviation_at(&self, instant: Timestamp) -> String {
         match &self.0 {
-            Rules::Region(region) => region_offset(*region, instant.seconds()).to_string(),
+            Rules::Region(region) => region.abbreviation_at(instant.seconds()),
             Rules::Fixed { name, .. } => split_abbreviation(name).0.to_owned(),
         }
     }
 
     fn offset_at_second(&self, seconds: i64) -> i32 {
         match &self.0 {
-            Rules::Region(Tz::UTC) => 0,
-            Rules::Region(region) => region_offset(*region, seconds).fix().local_minus_utc(),
+            Rules::Region(region) => region.offset_at(seconds),
             Rules::Fixed { offset_seconds, .. } => *offset_seconds,
         }
     }
@@ -167,30 +164,6 @@ impl TimeZone {
 
 pub(super) fn unrecognized(name: &str) -> Error {
     SqlState::INVALID_PARAMETER_VALUE.error(format!("time zone \"{name}\" not recognized"))
-}
-
-fn region_offset(region: Tz, seconds: i64) -> TzOffset {
-    let instant = DateTime::from_timestamp(within_tables(seconds), 0).unwrap_or(DateTime::<Utc>::MIN_UTC);
-    region.offset_from_utc_datetime(&instant.naive_utc())
-}
-
-/// The tables of `chrono-tz` end with 2099. This moves a later instant to the last year before then that has the same
-/// calendar, and therefore the same transitions. Where possible that is after 2087, when Morocco's irregular ones end.
-fn within_tables(seconds: i64) -> i64 {
-    const END_YEAR: i64 = 2100;
-    let start = |year| CalendarDate::start_of_year(year).days();
-    if seconds < start(END_YEAR) * SECONDS_PER_DAY {
-        return seconds;
-    }
-    let date = CalendarDate::from_days(seconds / SECONDS_PER_DAY);
-    // From March on, the leap day does not matter if days are counted from March 1.
-    let anchor = |year| CalendarDate { year, month: if date.month > 2 { 3 } else { 1 }, day: 1 }.days();
-    let is_alike = |year: &i64| {
-        weekday(anchor(*year)) == weekday(anchor(date.year))
-            && (date.month != 2 || date.day != 29 || is_leap_year(*year))
-    };
-    let year = (0..END_YEAR).rev().find(is_alike).unwrap_or(END_YEAR);
-    seconds - (anchor(date.year) - anchor(year)) * SECONDS_PER_DAY
 }
 
 /// Splits a POSIX time zone after its first abbreviation, which may be empty or in angle brackets.

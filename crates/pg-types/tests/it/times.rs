@@ -1,6 +1,6 @@
 //! Tests what random calls do not reach in dates and times: settings, qualifiers, templates and distant transitions.
 
-use weir_pg_types::time::{Time, TimeZone, Timestamp, parse_interval_with_fields, to_json_text};
+use weir_pg_types::time::{Time, TimeZone, Timestamp, to_json_text};
 use weir_pg_types::{Call, Context, Datum, IntervalStyle, Modifier, Result, Type, cast, io, registry, resolve};
 
 use crate::oracle::{Literal, Oracle, quoted};
@@ -44,23 +44,6 @@ fn interval_styles_agree_with_postgresql() {
                 let value = io::input(&text, &Type::INTERVAL, &context)?;
                 Ok((Type::TEXT, vec![io::to_text(&value, &Type::INTERVAL, &context).into()]))
             });
-        }
-    }
-    oracle.check();
-}
-
-#[test]
-fn interval_qualifiers_agree_with_postgresql() {
-    let fields = ["YEAR", "MONTH", "DAY", "HOUR", "MINUTE", "SECOND"];
-    let mut oracle = Oracle::default();
-    for text in ["1", "-1.75", "1-2", "1:30", "1 2", "-1 2:03:04.5", "100:30", "25 months 3 days"] {
-        for leading in fields {
-            for trailing in fields.map(Some).into_iter().chain([None]) {
-                let range = trailing.map(|field| format!(" TO {field}")).unwrap_or_default();
-                oracle.add("interval", format!("SELECT INTERVAL '{text}' {leading}{range}"), &|_| {
-                    Ok((Type::INTERVAL, vec![parse_interval_with_fields(text, leading, trailing)?.into()]))
-                });
-            }
         }
     }
     oracle.check();

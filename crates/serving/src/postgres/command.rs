@@ -13,6 +13,7 @@ use crate::error::{StatementError, StatementResult};
 use crate::sql::session_settings::{
     ISOLATION, ISOLATION_LEVELS, READ_ONLY, SEARCH_PATH, TIME_ZONE, duration, quoted_schema,
 };
+use crate::sql::write::WriteStatement;
 use crate::sql::{ReadStatement, SettingChange};
 
 /// The first words of the statements after `SHOW` that are Weir's own.
@@ -40,6 +41,9 @@ pub(super) enum Command {
     Read(Arc<ReadStatement>),
     /// `COPY … TO STDOUT`
     Copy(Arc<ReadStatement>, CopyOptions),
+    CopyIn(Arc<CopyIn>),
+    /// `INSERT`, `UPDATE`, `DELETE` or `TRUNCATE`, with its text.
+    Write(Box<WriteStatement>, String),
     Declare {
         cursor: String,
         read: Arc<ReadStatement>,
@@ -84,6 +88,15 @@ pub(super) enum Command {
     },
 }
 
+/// `COPY … FROM STDIN`
+#[derive(Debug)]
+pub(super) struct CopyIn {
+    pub(super) table: Vec<String>,
+    /// The columns of the data, or none if it has all.
+    pub(super) columns: Vec<String>,
+    pub(super) options: CopyOptions,
+}
+
 /// A statement that controls the transaction.
 #[derive(Debug)]
 pub(super) enum TransactionCommand {
@@ -112,6 +125,9 @@ impl Command {
             return Ok(Self::Read(ReadStatement::parse(statement.tokens)?));
         }
         let text = statement.text.to_owned();
+        if let Some(write) = WriteStatement::parse(&statement.tokens) {
+            return Ok(Self::Write(Box::new(write), text));
+        }
         let mut words = Words(&statement.tokens);
         if words.take_all(&["begin", "statement", "set"]) || words.take_all(&["execute", "statement", "set"]) {
             return Ok(Self::BeginStatementSet(text));
@@ -380,6 +396,13 @@ fn fetch(words: &mut Words<'_>, discards_rows: bool) -> StatementResult<Fetch> {
 }
 
 fn copy(words: &mut Words<'_>) -> StatementResult<Command> {
+    let mut rest = words.clone();
+    if let Ok(table) = rest.name_parts() {
+        let columns = if rest.peek(0) == Some(&Token::LParen) { rest.names()? } else { Vec::new() };
+        if rest.take_all(&["from", "stdin"]) {
+            return Ok(Command::CopyIn(Arc::new(CopyIn { table, columns, options: CopyOptions::parse(&mut rest)? })));
+        }
+    }
     let query = match words.parenthesized()? {
         Some(query) => query.to_vec(),
         None => {
@@ -391,8 +414,9 @@ fn copy(words: &mut Words<'_>) -> StatementResult<Command> {
         }
     };
     if !words.take_all(&["to", "stdout"]) {
-        return Err(StatementError::unsupported("this form of COPY")
-            .with_hint("Write COPY {table [(column, …)] | (query)} TO STDOUT [WITH (option, …)]."));
+        return Err(StatementError::unsupported("this form of COPY").with_hint(
+            "Write COPY {table [(column, …)] | (query)} TO STDOUT, or COPY table [(column, …)] FROM STDIN.",
+        ));
     }
     Ok(Command::Copy(ReadStatement::parse(query)?, CopyOptions::parse(words)?))
 }

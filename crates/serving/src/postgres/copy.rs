@@ -1,4 +1,6 @@
-//! The options and the formats of `COPY … TO STDOUT`.
+//! The options of `COPY`, and the writing of its formats.
+
+mod reader;
 
 use bytes::{BufMut, BytesMut};
 use sqlparser::tokenizer::Token;
@@ -8,6 +10,7 @@ use super::encode::{Formats, RowEncoder, write_message};
 use super::words::{Words, unexpected};
 use crate::error::{StatementError, StatementResult};
 use crate::sql::{ResultColumn, RowBatch, boolean};
+pub(super) use reader::CopyReader;
 
 const COPY_DATA: u8 = b'd';
 /// The signature of the binary format, which is followed by empty flags and an empty extension.

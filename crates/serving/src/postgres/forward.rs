@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use weir_functions::postgres::foreign::zone_name;
 use weir_pg_types::{Context, Datum};
 use weir_sql::VIEW_TIME_ZONE;
 use weir_types::declared;
@@ -10,10 +11,10 @@ use weir_types::{Code, Error};
 
 use super::output;
 use super::session::Session;
-use crate::error::{StatementError, StatementResult, state};
+use crate::error::StatementResult;
 use crate::leader::Executed;
 use crate::sql::session_settings::SEARCH_PATH;
-use crate::sql::{Rows, SettingChange, search_path_of, zone_name};
+use crate::sql::{Rows, SettingChange, search_path_of};
 
 /// The maximum length of a statement set, which is that of a script.
 const SET_BYTES_MAX: usize = 1 << 20;
@@ -29,6 +30,10 @@ pub(super) struct LeaderSession {
 impl LeaderSession {
     pub(super) fn is_in_set(&self) -> bool {
         self.statement_set.is_some()
+    }
+
+    pub(super) fn temporary_names(&self) -> Vec<String> {
+        self.session.temporary.iter().map(|declared| declared.name.clone()).collect()
     }
 
     pub(super) fn discard_set(&mut self) {
@@ -48,11 +53,7 @@ impl LeaderSession {
 impl Session<'_> {
     /// Executes a statement, or adds it to the current statement set.
     pub(super) async fn forward(&mut self, text: &str) -> StatementResult<()> {
-        if self.is_read_only() {
-            let error =
-                Error::new(Code::FailedPrecondition, "cannot execute this statement in a read-only transaction");
-            return Err(StatementError::new(state::READ_ONLY_TRANSACTION, error));
-        }
+        self.check_not_read_only()?;
         if let Some(set) = &mut self.leader_session.statement_set {
             // A set that is too long keeps its mark, so that its END fails and none of its statements runs alone.
             if set.len() <= SET_BYTES_MAX {
@@ -60,7 +61,7 @@ impl Session<'_> {
             }
             return Ok(());
         }
-        let executed = self.execute_at_leader(text).await?;
+        let executed = Box::pin(self.execute_in_dialect(text)).await?;
         executed.job.iter().for_each(|(id, name)| self.notify(&format!("job {id} ({name}) submitted")));
         executed.text.lines().for_each(|line| self.notify(line));
         // The session's next read must see the effect.
@@ -98,21 +99,29 @@ impl Session<'_> {
         Ok(Rows::of_text(&names, values.collect()))
     }
 
-    async fn execute_at_leader(&mut self, text: &str) -> StatementResult<Executed> {
+    pub(super) async fn execute_at_leader(&mut self, text: &str) -> StatementResult<Executed> {
         let database = self.scope.database().to_owned();
         let mut session = declared::Session { database: database.clone(), ..self.leader_session.session.clone() };
         let time_zone = zone_name(&Context { time_zone: self.scope.settings.time_zone.clone(), ..Context::default() });
         let adds_time_zone =
             &*time_zone != "UTC" && may_create_view(text) && !session.settings.contains_key(VIEW_TIME_ZONE);
         session.settings.extend(adds_time_zone.then(|| (VIEW_TIME_ZONE.to_owned(), time_zone.to_string())));
-        let call = self.engine.leader.execute(&self.scope.login, &self.scope.namespace, session, text.to_owned());
+        let call = self.engine.leader.execute(
+            &self.scope.login,
+            &self.scope.namespace,
+            session,
+            self.scope.databases(),
+            text.to_owned(),
+        );
         let mut executed =
             output::interruptible(self.wire, &self.cancellation, async { Ok(Box::pin(call).await?) }).await?;
         executed.warnings.iter().for_each(|warning| self.warn(warning));
         if let Some(mut session) = executed.session.take() {
             session.settings.retain(|key, _| !adds_time_zone || key != VIEW_TIME_ZONE);
             let path = search_path_of(&session.database);
-            if path != search_path_of(&database) {
+            // The search path may name schemas that do not exist, so only `USE` changes it.
+            let is_use = text.split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case("use"));
+            if is_use && path != search_path_of(&database) {
                 let change = SettingChange { name: SEARCH_PATH.to_owned(), value: Some(path), is_local: false };
                 self.change_settings(&[change])?;
             }

@@ -9,12 +9,14 @@ mod encode;
 mod extended;
 mod forward;
 mod output;
+mod plain_views;
 mod prepared;
 mod session;
 mod startup;
 mod transaction;
 mod wire;
-mod words;
+pub(crate) mod words;
+mod write;
 
 use std::collections::HashMap;
 use std::sync::Arc;

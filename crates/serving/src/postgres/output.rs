@@ -15,7 +15,7 @@ use super::encode::{Formats, RowEncoder, column_count};
 use super::session::Session;
 use super::wire::Wire;
 use crate::error::{StatementError, StatementResult};
-use crate::sql::{RowBatch, Rows};
+use crate::sql::{Fetched, RowBatch, Rows};
 
 /// The conditions under which a statement stops before the end of its result.
 #[derive(Clone, Copy, Debug)]
@@ -104,13 +104,20 @@ impl Session<'_> {
             let next = tokio::select! {
                 biased;
                 () = &mut cancellation => return Err(cancelled()),
-                next = rows.next() => next?,
+                next = rows.fetch() => next?,
                 () = self.wire.disconnected() => return Err(disconnected(io::ErrorKind::UnexpectedEof.into())),
                 Some(()) = OptionFuture::from(timeout.map(tokio::time::sleep)) => break,
             };
-            let Some(mut batch) = next else {
-                sent.is_complete = true;
-                break;
+            let mut batch = match next {
+                Fetched::Rows(batch) => batch,
+                Fetched::Warning(warning) => {
+                    self.warn(&warning);
+                    continue;
+                }
+                Fetched::End => {
+                    sent.is_complete = true;
+                    break;
+                }
             };
             rows.put_back(batch.split_off(limit.rows_max - sent.rows));
             write(&batch, &mut self.wire.output)?;
@@ -127,6 +134,6 @@ fn cancelled() -> StatementError {
 }
 
 /// Returns the error that ends a statement whose client has gone. The session ends when it reads next.
-fn disconnected(error: io::Error) -> StatementError {
+pub(super) fn disconnected(error: io::Error) -> StatementError {
     Error::io("the client has disconnected", &error).into()
 }

@@ -62,17 +62,23 @@ impl Session<'_> {
         if !name.is_empty() {
             self.check_room(&name, text_bytes)?;
         }
+        let of_write = match &command {
+            Command::Write(statement, _) => Box::pin(self.write_parameters(statement, &parameter_types)).await?,
+            _ => None,
+        };
         match command.read() {
             Some(read)
                 if parameter_types.len() < read.parameter_count() || parameter_types.contains(&Type::UNKNOWN) =>
             {
                 parameter_types = self.plan(read, &parameter_types).await?.parameter_types;
             }
-            None if !parameter_types.is_empty() => {
-                return Err(SqlState::FEATURE_NOT_SUPPORTED.error("only queries can have parameters"));
+            None if of_write.is_none() && !parameter_types.is_empty() => {
+                return Err(SqlState::FEATURE_NOT_SUPPORTED
+                    .error("only queries and the writes of writable tables can have parameters"));
             }
             _ => {}
         }
+        let parameter_types = of_write.unwrap_or(parameter_types);
         let statement = PreparedStatement { command, parameter_types, text_bytes, described: OnceLock::new() };
         self.statements.insert(name, Arc::new(statement));
         Ok(())

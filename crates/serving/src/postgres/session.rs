@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
@@ -22,6 +23,7 @@ use super::transaction::Transaction;
 use super::wire::Wire;
 use crate::error::{StatementError, StatementResult, state};
 use crate::sql::session_settings::display_name;
+use crate::sql::write::TableWriter;
 use crate::sql::{Columns, Engine, Parameters, Plan, ReadStatement, Rows, Scope, SessionSettings};
 
 /// The parameters whose changes the server reports.
@@ -43,6 +45,8 @@ const REPORTED: [&str; 14] = [
 ];
 /// The maximum number of open portals and cursors in a session.
 const PORTALS_MAX: usize = 64;
+/// How often a statement that waits for a new table reports its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Session<'a> {
@@ -55,6 +59,7 @@ pub(super) struct Session<'a> {
     pub(super) portals: HashMap<String, Portal>,
     pub(super) leader_session: LeaderSession,
     pub(super) transaction: Option<Transaction>,
+    pub(super) writer: TableWriter,
     /// The parameters as they were last reported to the client.
     reported_settings: Option<Arc<SessionSettings>>,
 }
@@ -70,6 +75,7 @@ impl<'a> Session<'a> {
             portals: HashMap::new(),
             leader_session: LeaderSession::default(),
             transaction: None,
+            writer: TableWriter::default(),
             reported_settings: None,
         }
     }
@@ -100,6 +106,8 @@ impl<'a> Session<'a> {
                 Frontend::Describe(message) => self.describe(message).await,
                 Frontend::Execute(message) => self.execute_portal(message).await,
                 Frontend::Close(message) => self.close(message),
+                // The rest of the data of a `COPY` that has failed.
+                Frontend::CopyData(_) | Frontend::CopyDone(_) | Frontend::CopyFail(_) => continue,
                 Frontend::Flush(_) => self.wire.flush().await.map(Ok)?,
                 _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected message")),
             };
@@ -220,8 +228,19 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Plans a statement, and reports the progress of the tables for which it waits.
     pub(super) async fn plan(&mut self, read: &Arc<ReadStatement>, parameter_types: &[Type]) -> StatementResult<Plan> {
-        output::interruptible(self.wire, &self.cancellation, self.engine.plan(&self.scope, read, parameter_types)).await
+        let engine = Arc::clone(&self.engine);
+        let scope = self.scope.clone();
+        let mut planning = std::pin::pin!(engine.plan(&scope, read, parameter_types));
+        loop {
+            let step = async { tokio::time::timeout(PROGRESS_INTERVAL, &mut planning).await.ok().transpose() };
+            if let Some(plan) = output::interruptible(self.wire, &self.cancellation, step).await? {
+                return Ok(plan);
+            }
+            engine.awaited_tables(&scope, read).iter().for_each(|message| self.notify(message));
+            self.wire.flush().await.map_err(output::disconnected)?;
+        }
     }
 
     pub(super) async fn read(&mut self, read: &Arc<ReadStatement>, parameters: &Parameters) -> StatementResult<Rows> {
@@ -268,6 +287,11 @@ impl<'a> Session<'a> {
             Command::Fetch(fetch) => Box::pin(self.fetch(fetch, formats)).await?,
             Command::BeginStatementSet(text) => self.leader_session.begin_set(text)?.to_owned(),
             Command::End if self.leader_session.is_in_set() => Box::pin(self.end_statement_set()).await?.to_owned(),
+            Command::Write(statement, text) => Box::pin(self.write(statement, text, parameters)).await?,
+            Command::CopyIn(copy) => format!("COPY {}", Box::pin(self.copy_in(copy)).await?),
+            Command::Transaction(TransactionCommand::Commit) | Command::End => {
+                Box::pin(self.commit()).await?.to_owned()
+            }
             Command::Forward { text, tag } => {
                 Box::pin(self.forward(text)).await?;
                 tag.clone()
@@ -282,7 +306,6 @@ impl<'a> Session<'a> {
     fn control(&mut self, command: &Command) -> StatementResult<&'static str> {
         Ok(match command {
             Command::Transaction(command) => self.control_transaction(command)?,
-            Command::End => self.control_transaction(&TransactionCommand::Commit)?,
             Command::Set(changes, tag) => self.change_settings(changes).map(|()| tag)?,
             Command::ResetAll => self.change_settings(&self.scope.settings.resets()).map(|()| "RESET")?,
             Command::Close(Some(cursor)) => {

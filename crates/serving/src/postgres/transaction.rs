@@ -1,17 +1,19 @@
 //! The transactions of a session, and its changes of settings.
 //!
-//! A transaction changes no table. Its cursors and its local settings end with it, a rollback restores the settings, and at
+//! A transaction can write one table. Its cursors and its local settings end with it, a rollback restores the settings, and at
 //! the levels REPEATABLE READ and SERIALIZABLE all of its statements read the same versions.
 
 use std::sync::Arc;
 
 use weir_pg_types::SqlState;
 use weir_pg_types::time::Timestamp;
+use weir_types::{Code, Error};
 
 use super::command::TransactionCommand;
 use super::session::Session;
-use crate::error::{StatementResult, state};
+use crate::error::{StatementError, StatementResult, state};
 use crate::sql::session_settings::{ISOLATION, ISOLATION_LEVELS, READ_ONLY, is_transaction_mode};
+use crate::sql::write::PendingChanges;
 use crate::sql::{SessionSettings, SettingChange};
 
 const SAVEPOINTS_MAX: usize = 1000;
@@ -30,6 +32,7 @@ struct Savepoint {
     name: String,
     settings: Arc<SessionSettings>,
     settings_after: Arc<SessionSettings>,
+    pending: Option<Arc<PendingChanges>>,
 }
 
 impl Transaction {
@@ -58,6 +61,7 @@ impl Session<'_> {
                     name: name.clone(),
                     settings: Arc::clone(&self.scope.settings),
                     settings_after: Arc::clone(&transaction.settings_after),
+                    pending: self.scope.pending.clone(),
                 });
                 "SAVEPOINT"
             }
@@ -70,10 +74,19 @@ impl Session<'_> {
                 transaction.savepoints.truncate(position + 1);
                 self.scope.settings = Arc::clone(&transaction.savepoints[position].settings);
                 transaction.settings_after = Arc::clone(&transaction.savepoints[position].settings_after);
+                self.writer.roll_back(&mut self.scope, transaction.savepoints[position].pending.clone());
                 transaction.has_failed = false;
                 "ROLLBACK"
             }
         })
+    }
+
+    /// Executes `COMMIT`, and returns its command tag. The transaction ends even if its writes cannot be committed.
+    pub(super) async fn commit(&mut self) -> StatementResult<&'static str> {
+        let has_failed = self.transaction.as_ref().is_some_and(|transaction| transaction.has_failed);
+        let committed = if has_failed { Ok(()) } else { self.commit_write().await };
+        let command = if committed.is_ok() { TransactionCommand::Commit } else { TransactionCommand::Rollback };
+        committed.and(self.control_transaction(&command))
     }
 
     fn begin(&mut self, modes: &[SettingChange]) -> StatementResult<()> {
@@ -107,6 +120,7 @@ impl Session<'_> {
         }
         self.scope.transaction_time = None;
         self.scope.pinned = None;
+        self.writer.roll_back(&mut self.scope, None);
         self.portals.retain(|_, portal| portal.outlives_transaction);
         self.leader_session.discard_set();
         if commits { "COMMIT" } else { "ROLLBACK" }
@@ -133,7 +147,11 @@ impl Session<'_> {
         Ok(())
     }
 
-    pub(super) fn is_read_only(&self) -> bool {
-        self.scope.settings.get(READ_ONLY) == Some("on")
+    pub(super) fn check_not_read_only(&self) -> StatementResult<()> {
+        if self.scope.settings.get(READ_ONLY) != Some("on") {
+            return Ok(());
+        }
+        let error = Error::new(Code::FailedPrecondition, "cannot execute this statement in a read-only transaction");
+        Err(StatementError::new(state::READ_ONLY_TRANSACTION, error))
     }
 }

@@ -3,9 +3,18 @@
 //! One task per job loads the job's newest snapshot, and skips any that is replaced before its turn. All tables of a
 //! job are published together.
 
+mod changes;
 mod codec;
-mod merge;
-mod run;
+mod failures;
+mod follower;
+mod hashed_runs;
+mod index;
+mod layers;
+mod loader;
+mod reader;
+mod refreshes;
+mod saved;
+mod sort_key;
 mod stalls;
 mod store;
 #[cfg(test)]
@@ -19,25 +28,47 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::task::AbortOnDropHandle;
 use weir_pg_sql::syntax::CasedNames;
 use weir_types::ids::JobId;
+use weir_types::index::TableIndex;
 use weir_types::materialized::{MaterializedTable, TableJob, TableSnapshot};
+use weir_types::refresh::RefreshStatus;
 use weir_types::{Code, Error, Result};
 
+use failures::Failure;
+use follower::{Follower, crashed};
+pub(crate) use index::ResolvedIndex;
+use loader::{Loader, Versions};
+pub(crate) use reader::{Change, ChangeBatch, RowReader};
+pub(crate) use saved::SavedTables;
 use stalls::Stall;
 pub(crate) use store::RunStore;
-use store::Versions;
-pub(crate) use version::{Change, ChangeBatch, RowReader, TableVersion};
-pub use views::{CatalogChange, ViewDeclaration};
+pub(crate) use version::TableVersion;
+pub use views::ViewDeclaration;
 pub(crate) use views::{View, Views};
 
 use crate::settings::TablesConfig;
 
-/// The interval at which a failed load is repeated, and at which a loaded version is checked for damage.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const COLLECTION_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of new indexes that are built at the same time.
+const BUILDS_MAX: usize = 2;
+
+/// The changes that the JobManager announces after a batch of log entries.
+#[derive(Debug)]
+pub(crate) struct CatalogChanges {
+    /// The jobs with materialized tables that are new or have changed.
+    pub(crate) jobs: Vec<TableJob>,
+    pub(crate) removed_jobs: Vec<JobId>,
+    /// All views of each namespace whose views have changed.
+    pub(crate) views: BTreeMap<String, Vec<ViewDeclaration>>,
+    /// All indexes of each namespace whose indexes have changed.
+    pub(crate) indexes: BTreeMap<String, Vec<TableIndex>>,
+}
+
+/// The indexes of each namespace that has any.
+type Indexes = BTreeMap<String, Arc<[TableIndex]>>;
 
 /// The tables of one namespace at one moment.
 #[derive(Debug, Default)]
@@ -64,6 +95,19 @@ impl Namespace {
         }
         Self { tables, views, cased_names }
     }
+
+    /// Returns the name of the first candidate that is a table or a view. A name in lower case, which is how a client's
+    /// unquoted name arrives, otherwise finds the only object that has it in another case.
+    pub(crate) fn resolve(&self, candidates: &[String]) -> Option<&String> {
+        let exact = |name: &String| {
+            self.tables.get_key_value(name).map(|(own, _)| own).or_else(|| Some(self.views.get_key_value(name)?.0))
+        };
+        let in_other_case = |name: &String| {
+            let mut found = self.tables.keys().chain(self.views.keys()).filter(|own| own.to_ascii_lowercase() == *name);
+            found.next().filter(|_| found.next().is_none())
+        };
+        candidates.iter().find_map(exact).or_else(|| candidates.iter().find_map(in_other_case))
+    }
 }
 
 /// A table with its newest local version.
@@ -73,10 +117,15 @@ pub(crate) struct Table {
     /// The table's index among those of the job.
     index: usize,
     version: Option<(Arc<TableVersion>, Arc<Announcement>)>,
+    /// The indexes of all tables in the namespace.
+    pub(crate) indexes: Arc<[TableIndex]>,
     /// The reason why no newer version will arrive without a change.
     obstacle: Option<Error>,
     /// Set if the table is not being refreshed.
     pub(crate) stall: Option<Stall>,
+    /// Set if the table cannot be read, because rows have failed in it or upstream.
+    pub(crate) failure: Option<Arc<Failure>>,
+    refresh: Option<Arc<RefreshStatus>>,
 }
 
 impl Table {
@@ -88,6 +137,13 @@ impl Table {
     /// Returns whether any version has been loaded.
     pub(crate) fn has_version(&self) -> bool {
         self.version.is_some()
+    }
+
+    /// Returns how far the table has come, if it is being built.
+    pub(crate) fn progress(&self) -> Option<&str> {
+        let progress = self.refresh.as_ref().map(|refresh| refresh.progress.as_str()).filter(|text| !text.is_empty());
+        let is_awaited = self.version.is_none() && self.obstacle.is_none() && self.failure.is_none();
+        is_awaited.then(|| progress.unwrap_or("its first rows are being stored"))
     }
 
     /// Returns the version for a reader that must see all snapshots up to the entry `log_index`, or `None` if the
@@ -114,6 +170,7 @@ pub(crate) struct Published {
     pub(crate) log_index: u64,
     namespaces: BTreeMap<String, Arc<Namespace>>,
     views: BTreeMap<String, Arc<Views>>,
+    indexes: Indexes,
 }
 
 impl Published {
@@ -129,11 +186,14 @@ struct FollowedJob {
     loaded: Option<(Versions, Arc<Announcement>)>,
     /// The reason why the announced snapshot could not be loaded.
     failure: Option<Error>,
+    refresh: Option<Arc<RefreshStatus>>,
+    /// The indexes at the time when the build of one of them last failed, and the error.
+    build_failure: Option<(Arc<[TableIndex]>, Error)>,
     _loader: AbortOnDropHandle<()>,
 }
 
 impl FollowedJob {
-    fn table(&self, index: usize) -> Table {
+    fn table(&self, index: usize, indexes: &Arc<[TableIndex]>) -> Table {
         let TableJob { id, tables, snapshot, state, .. } = &*self.job;
         let name = &tables[index].name;
         let version = self.loaded.as_ref().and_then(|(all, from)| Some((Arc::clone(all.get(name)?), Arc::clone(from))));
@@ -146,7 +206,17 @@ impl FollowedJob {
             )
             .with_hint(format!("See `weir job show {id}`, and continue with ALTER MATERIALIZED TABLE {name} RESUME."))
         });
-        Table { job: Arc::clone(&self.job), index, version, obstacle: self.failure.clone().or(ended), stall: None }
+        let failure = version.as_ref().and_then(|(version, _)| version.failure.clone());
+        Table {
+            failure,
+            refresh: self.refresh.clone(),
+            job: Arc::clone(&self.job),
+            indexes: Arc::clone(indexes),
+            index,
+            version,
+            obstacle: self.failure.clone().or(ended),
+            stall: None,
+        }
     }
 }
 
@@ -156,11 +226,20 @@ pub(crate) struct Replica {
     pub(crate) store: RunStore,
     jobs: Mutex<BTreeMap<JobId, FollowedJob>>,
     published: watch::Sender<Published>,
+    /// The same indexes as in `published`, for the tasks that wait only for changes of them.
+    indexes: watch::Sender<Indexes>,
+    builds: Semaphore,
 }
 
 impl Replica {
     pub(crate) fn new(store: RunStore) -> Arc<Self> {
-        Arc::new(Self { store, jobs: Mutex::default(), published: watch::Sender::default() })
+        Arc::new(Self {
+            store,
+            jobs: Mutex::default(),
+            published: watch::Sender::default(),
+            indexes: watch::Sender::default(),
+            builds: Semaphore::new(BUILDS_MAX),
+        })
     }
 
     /// Returns a watch channel for the tables.
@@ -174,22 +253,25 @@ impl Replica {
     }
 
     /// Applies the JobManager's changes up to the entry `log_index`.
-    pub(crate) fn announce(self: &Arc<Self>, log_index: u64, changes: Vec<CatalogChange>, removed: &[JobId]) {
+    pub(crate) fn announce(self: &Arc<Self>, log_index: u64, changes: CatalogChanges) {
+        let CatalogChanges { jobs: changed_jobs, removed_jobs, views, indexes } = changes;
         let mut jobs = self.jobs.lock();
         let previous_index = self.published.borrow().log_index;
-        let removed = removed.iter().filter_map(|id| jobs.remove(id));
+        let removed = removed_jobs.iter().filter_map(|id| jobs.remove(id));
         let mut namespaces: BTreeSet<String> = removed.map(|followed| followed.job.namespace.clone()).collect();
-        let mut changed_views = BTreeMap::new();
-        for change in changes {
-            let job = match change {
-                CatalogChange::Job(job) => Arc::new(job),
-                CatalogChange::Views(namespace, views) => {
-                    let views = views.into_iter().map(|view| (view.declaration.name.clone(), View::new(view)));
-                    namespaces.insert(namespace.clone());
-                    changed_views.insert(namespace, Arc::new(views.collect()));
-                    continue;
-                }
-            };
+        namespaces.extend(views.keys().chain(indexes.keys()).cloned());
+        let named = |view: ViewDeclaration| (view.declaration.name.clone(), View::new(view));
+        let changed_views: Vec<_> = views
+            .into_iter()
+            .map(|(namespace, views)| (namespace, Arc::new(views.into_iter().map(named).collect())))
+            .collect();
+        if !indexes.is_empty() {
+            self.indexes.send_modify(|all| {
+                all.extend(indexes.into_iter().map(|(namespace, indexes)| (namespace, indexes.into())));
+                all.retain(|_, indexes| !indexes.is_empty());
+            });
+        }
+        for job in changed_jobs.into_iter().map(Arc::new) {
             namespaces.insert(job.namespace.clone());
             let followed = jobs.entry(job.id.clone()).or_insert_with(|| self.follow(&job));
             let previous = followed.announced.borrow().clone();
@@ -206,6 +288,7 @@ impl Replica {
         }
         self.published.send_modify(|published| {
             published.log_index = log_index;
+            published.indexes.clone_from(&self.indexes.borrow());
             published.views.extend(changed_views);
             published.views.retain(|_, views| !views.is_empty());
             namespaces.iter().for_each(|namespace| publish(published, &jobs, namespace));
@@ -214,56 +297,16 @@ impl Replica {
 
     fn follow(self: &Arc<Self>, job: &Arc<TableJob>) -> FollowedJob {
         let (announced, announcements) = watch::channel(None);
-        let loader =
-            tokio::spawn(Arc::clone(self).load_snapshots(job.id.clone(), job.namespace.clone(), announcements));
+        let loader = tokio::spawn(Follower::new(self, job.id.clone(), job.namespace.clone()).run(announcements));
         FollowedJob {
             job: Arc::clone(job),
             announced,
             loaded: None,
             failure: None,
+            refresh: None,
+            build_failure: None,
             _loader: AbortOnDropHandle::new(loader),
         }
-    }
-
-    async fn load_snapshots(
-        self: Arc<Self>,
-        job: JobId,
-        namespace: String,
-        mut announcements: watch::Receiver<Option<Arc<Announcement>>>,
-    ) {
-        let mut failures = 0_u32;
-        loop {
-            let announced = announcements.borrow_and_update().clone();
-            if let Some(announced) = announced.filter(|announced| !self.has_loaded(&job, announced)) {
-                let loaded = self.load(&namespace, announced.snapshot.clone(), None).await;
-                failures = if loaded.is_ok() { 0 } else { failures.saturating_add(1) };
-                match loaded {
-                    Ok(versions) => self.change(&job, |followed| {
-                        followed.loaded = Some((versions, announced));
-                        followed.failure = None;
-                    }),
-                    // The first failures are normally those of checkpoints that newer ones have replaced.
-                    Err(_) if failures < 4 => {}
-                    Err(error) => {
-                        if failures.is_power_of_two() {
-                            tracing::warn!(%job, %error, failures, "could not load the snapshot of materialized tables");
-                        }
-                        self.change(&job, |followed| followed.failure = Some(error));
-                    }
-                }
-            }
-            if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, announcements.changed()).await {
-                return;
-            }
-        }
-    }
-
-    fn has_loaded(&self, job: &JobId, announced: &Arc<Announcement>) -> bool {
-        let jobs = self.jobs.lock();
-        let loaded = jobs.get(job).and_then(|followed| followed.loaded.as_ref());
-        loaded.is_some_and(|(all, from)| {
-            Arc::ptr_eq(from, announced) && !all.values().any(|version| version.is_damaged())
-        })
     }
 
     fn change(&self, job: &JobId, change: impl FnOnce(&mut FollowedJob)) {
@@ -274,7 +317,7 @@ impl Replica {
         self.published.send_modify(|published| publish(published, &jobs, &namespace));
     }
 
-    /// Copies the tables of a snapshot, or `only` one of them.
+    /// Copies the tables of a snapshot, or `only` one of them, without their secondary indexes.
     pub(crate) async fn load(
         self: &Arc<Self>,
         namespace: &str,
@@ -282,9 +325,9 @@ impl Replica {
         only: Option<String>,
     ) -> Result<Versions> {
         let replica = Arc::clone(self);
-        let namespace = namespace.to_owned();
-        let loading = tokio::task::spawn_blocking(move || replica.store.load(&namespace, &snapshot, only.as_deref()));
-        loading.await.map_err(|error| Error::internal("could not load a snapshot").with_detail(error.to_string()))?
+        let mut loader = Loader::new(namespace);
+        let loading = tokio::task::spawn_blocking(move || loader.load(&replica.store, &snapshot, only.as_deref()));
+        loading.await.map_err(|error| crashed(&error))?
     }
 
     /// Deletes the copies that are no longer needed, for as long as the process runs.
@@ -305,10 +348,13 @@ impl Replica {
 
 fn publish(published: &mut Published, jobs: &BTreeMap<JobId, FollowedJob>, name: &str) {
     let jobs = jobs.values().filter(|followed| followed.job.namespace == name);
-    let tables = jobs.flat_map(|followed| (0..followed.job.tables.len()).map(|index| followed.table(index)));
+    let indexes = &published.indexes.get(name).cloned().unwrap_or_default();
+    let tables =
+        jobs.flat_map(|followed| (0..followed.job.tables.len()).map(move |index| followed.table(index, indexes)));
     let mut namespace = Namespace::of(tables, published.views.get(name).cloned().unwrap_or_default());
     stalls::mark(&mut namespace.tables);
-    if namespace.tables.is_empty() {
+    failures::mark_readers(&mut namespace.tables);
+    if namespace.tables.is_empty() && namespace.views.is_empty() {
         published.namespaces.remove(name);
     } else {
         published.namespaces.insert(name.to_owned(), Arc::new(namespace));

@@ -1,42 +1,44 @@
 //! The directory with the local copies of tables.
 //!
 //! ```text
-//! runs/NAME           a run, named after the state file that it copies
+//! runs/NAME           a run, named after the state file that it copies, or after the run that it indexes
 //! versions/POSITION   the names of a version's runs, one per line
 //! temporary/          unfinished runs, and the files of queries
 //! ```
 //!
 //! The directory is a cache: if it is lost, only the positions of replaced versions are lost with it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use parking_lot::Mutex;
-use weir_proto::convert::graph::decode_graph;
-use weir_state::FileReader;
-use weir_state::manifest::{Manifest, read_manifest};
-use weir_state::store::SnapshotStore;
-use weir_types::materialized::{MaterializedTable, TableSnapshot};
-use weir_types::snapshot::{SHARED_PREFIX, StateFile};
-use weir_types::{Code, Error, Result};
+use tempfile::NamedTempFile;
+use weir_sorted_runs::{Cache, Entry, Run, RunOptions, Sorter};
+use weir_types::{Error, Result};
 
-use super::codec::RowCodec;
-use super::run::{Run, RunKind, RunWriter};
-use super::version::{Digest, TableVersion};
+use super::hashed_runs::HashedRun;
+use super::index::Derivation;
+use super::layers::{Layer, Layers, RunKind};
+use super::version::{Digest, TableVersion, position_of};
 
 /// The disk space that copies leave free, because the JobManager's log is on the same file system.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 /// How long a run is kept before a version refers to it. A load that has failed halfway reuses its runs.
 const UNUSED_RUN_LIFETIME: Duration = Duration::from_secs(60);
+/// The number of runs whose files are open at the same time.
+const OPEN_FILES_MAX: usize = 256;
+/// The parts of the process's memory that the page cache and one sort take.
+const CACHE_SHARE: u64 = 16;
+const SORT_SHARE: u64 = 64;
+/// The number of bytes that are sorted between two checks of the free space.
+const SPACE_CHECK_BYTES: usize = 4 << 20;
 
-/// The versions of the tables in one snapshot, by name.
-pub(crate) type Versions = BTreeMap<String, Arc<TableVersion>>;
+/// The receiver of the entries of a new run.
+pub(super) type EntrySink<'a> = &'a mut dyn FnMut(Entry<'_>) -> Result<()>;
 
 /// The local copies. All methods block.
 #[derive(Debug)]
@@ -44,6 +46,8 @@ pub(crate) struct RunStore {
     directory: PathBuf,
     _lock: File,
     files: Mutex<Files>,
+    cache: Arc<Cache>,
+    sort_bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
@@ -75,25 +79,31 @@ struct VersionFile {
     used_at: Instant,
 }
 
-/// A table whose missing runs are about to be copied.
-struct Load {
-    definition: MaterializedTable,
-    codec: Arc<RowCodec>,
-    runs: Vec<(Digest, RunOrigin)>,
+/// The file of a new run, which fails instead of filling the disk.
+struct GuardedFile<'a> {
+    store: &'a RunStore,
+    file: &'a File,
 }
 
-enum RunOrigin {
-    Copied(Arc<Run>),
-    Missing(Box<(FileReader, StateFile)>),
+impl Write for GuardedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.store.ensure_free_space()?;
+        self.file.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 impl RunStore {
-    /// Opens the directory, after the previous server has released it.
-    pub(crate) fn open(directory: &Path) -> Result<Self> {
-        Self::read(directory).map_err(|error| Error::io(format!("could not open {}", directory.display()), &error))
+    /// Opens the directory, after the previous server has released it. `memory_bytes` is the limit of the process.
+    pub(crate) fn open(directory: &Path, memory_bytes: u64) -> Result<Self> {
+        Self::read(directory, memory_bytes)
+            .map_err(|error| Error::io(format!("could not open {}", directory.display()), &error))
     }
 
-    fn read(directory: &Path) -> io::Result<Self> {
+    fn read(directory: &Path, memory_bytes: u64) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
         let lock = File::create(directory.join("lock"))?;
         lock.lock()?;
@@ -120,7 +130,13 @@ impl RunStore {
             }
             files.versions.insert(position, VersionFile { runs, used_at: now });
         }
-        Ok(Self { directory: directory.to_owned(), _lock: lock, files: Mutex::new(files) })
+        Ok(Self {
+            directory: directory.to_owned(),
+            _lock: lock,
+            files: Mutex::new(files),
+            cache: Cache::new((memory_bytes / CACHE_SHARE) as usize, OPEN_FILES_MAX),
+            sort_bytes_max: (memory_bytes / SORT_SHARE) as usize,
+        })
     }
 
     /// Returns the directory for files that need not outlive the process.
@@ -128,85 +144,55 @@ impl RunStore {
         self.directory.join("temporary")
     }
 
-    /// Copies the tables of a snapshot, or `only` one of them. Only state files that have no run yet are read.
-    pub(crate) fn load(&self, namespace: &str, snapshot: &TableSnapshot, only: Option<&str>) -> Result<Versions> {
-        let source = weir_state::open_store(&snapshot.directory)?;
-        let manifest = read_manifest(source.as_ref())?;
-        if snapshot.id.as_ref().is_some_and(|id| *id != manifest.snapshot) {
-            return Err(Error::new(Code::Corrupt, format!("{} contains another snapshot", snapshot.directory)));
-        }
-        let mut tables = tables_of(&manifest)?;
-        tables.retain(|table| only.is_none_or(|name| table.name == name));
-        // Open all files first, because the next checkpoint may delete them.
-        let loads = tables.into_iter().map(|table| self.prepare(source.as_ref(), &manifest, table));
-        let loads = loads.collect::<Result<Vec<_>>>()?;
-        let mut versions = Versions::new();
-        for Load { definition, codec, runs } in loads {
-            let run = |(name, origin)| match origin {
-                RunOrigin::Copied(run) => Ok((name, run)),
-                RunOrigin::Missing(file) => Ok((name, self.copy(name, &file.0, &file.1, &codec)?)),
-            };
-            let runs = runs.into_iter().map(run).collect::<Result<_>>()?;
-            let version = TableVersion::new(namespace, definition, codec, runs);
-            self.record(&version).map_err(|error| write_error(&error))?;
-            versions.insert(version.definition.name.clone(), Arc::new(version));
-        }
-        Ok(versions)
-    }
-
-    fn prepare(&self, source: &dyn SnapshotStore, manifest: &Manifest, definition: MaterializedTable) -> Result<Load> {
-        let codec = Arc::new(RowCodec::new(&definition)?);
-        let parts = manifest.operators.iter().filter(|part| part.uid == definition.state_uid);
-        let files = parts.flat_map(|part| &part.files).filter(|file| file.table == codec.state_table());
-        let run = |file: &StateFile| {
-            // The name of a shared file includes the snapshot that wrote it.
-            let writer = if file.path.starts_with(SHARED_PREFIX) { "" } else { manifest.snapshot.as_str() };
-            let content = format!("{} {} {}", file.bytes, file.crc32c, codec.fingerprint);
-            let name = Digest::of([manifest.job.as_str(), writer, &file.path, &content]);
-            let origin = match self.open_run(name) {
-                Some(run) => RunOrigin::Copied(run),
-                None => RunOrigin::Missing(Box::new((FileReader::open(source, file)?, file.clone()))),
-            };
-            Ok((name, origin))
-        };
-        let runs = files.map(run).collect::<Result<_>>()?;
-        Ok(Load { definition, codec, runs })
-    }
-
-    fn open_run(&self, name: Digest) -> Option<Arc<Run>> {
+    /// Returns a run, unless it is missing, damaged or in another format.
+    pub(super) fn open_run(&self, name: Digest) -> Option<Arc<Run>> {
         let mut files = self.files.lock();
         let file = files.runs.get_mut(&name)?;
         if let Some(run) = file.open.upgrade().filter(|run| !run.is_damaged()) {
             return Some(run);
         }
-        let run = Arc::new(Run::open(&self.path("runs", name)).ok()?);
+        let run = Run::open(&self.path("runs", name), &self.cache).ok().filter(|run| RunKind::of(run).is_some());
+        let run = Arc::new(run?);
         file.open = Arc::downgrade(&run);
         Some(run)
     }
 
-    fn copy(&self, name: Digest, reader: &FileReader, file: &StateFile, codec: &RowCodec) -> Result<Arc<Run>> {
-        let kind = match (file.deletes, reader.schema().fields().len()) {
-            (false, _) => RunKind::Rows,
-            (true, 1) => RunKind::ErasedHashes,
-            (true, _) => RunKind::Tombstones,
+    /// Writes a run from the entries that `produce` passes on in any order.
+    pub(super) fn write_run(
+        &self,
+        name: Digest,
+        kind: RunKind,
+        produce: impl FnOnce(EntrySink<'_>) -> Result<()>,
+    ) -> Result<Arc<Run>> {
+        let mut sorter = Sorter::new(&self.temporary_directory(), self.sort_bytes_max, &self.cache);
+        let mut unchecked_bytes = 0;
+        let mut push = |entry: Entry<'_>| {
+            unchecked_bytes += entry.key.len() + entry.value.len();
+            if unchecked_bytes >= SPACE_CHECK_BYTES {
+                unchecked_bytes = 0;
+                self.ensure_free_space()?;
+            }
+            sorter.push(entry)
         };
-        let temporary =
-            tempfile::NamedTempFile::new_in(self.temporary_directory()).map_err(|error| write_error(&error))?;
-        let mut writer = RunWriter::new(temporary.as_file(), kind, file.rows);
-        for block in 0..reader.blocks().len() {
-            self.ensure_free_space().map_err(|error| write_error(&error))?;
-            codec.copy(&reader.read(block)?, kind, &mut writer)?;
+        produce(&mut |entry| push(entry).map_err(|error| write_error(&error)))?;
+        self.publish_run(name, kind, sorter).map_err(|error| write_error(&error))
+    }
+
+    fn publish_run(&self, name: Digest, kind: RunKind, sorter: Sorter) -> io::Result<Arc<Run>> {
+        let temporary = NamedTempFile::new_in(self.temporary_directory())?;
+        let options = RunOptions { tag: kind as u32, has_filter: kind != RunKind::Index };
+        sorter.finish(GuardedFile { store: self, file: temporary.as_file() }, options)?;
+        let mut files = self.files.lock();
+        // Another thread may have written the same run, whose readers still need its file.
+        if let Some(run) = files.runs.get(&name).and_then(|file| file.open.upgrade()).filter(|run| !run.is_damaged()) {
+            return Ok(run);
         }
-        writer.finish().map_err(|error| write_error(&error))?;
-        let publish = || -> io::Result<Arc<Run>> {
-            let path = self.path("runs", name);
-            let mut files = self.files.lock();
-            let bytes = temporary.persist(&path)?.metadata()?.len();
-            let run = Arc::new(Run::open(&path)?);
-            files.runs.insert(name, RunFile { bytes, open: Arc::downgrade(&run), unused_since: Some(Instant::now()) });
-            Ok(run)
-        };
-        publish().map_err(|error| write_error(&error))
+        let path = self.path("runs", name);
+        temporary.persist(&path)?;
+        let run = Arc::new(Run::open(&path, &self.cache)?);
+        let file = RunFile { bytes: run.size_bytes(), open: Arc::downgrade(&run), unused_since: Some(Instant::now()) };
+        files.runs.insert(name, file);
+        Ok(run)
     }
 
     /// Checks that a copy may continue, after deleting as much of the oldest history as that requires.
@@ -230,12 +216,13 @@ impl RunStore {
         Ok(space.f_bavail.saturating_mul(space.f_frsize))
     }
 
-    fn record(&self, version: &TableVersion) -> io::Result<()> {
-        let runs: Vec<Digest> = version.runs.iter().map(|(name, _)| *name).collect();
+    /// Retains a version for the subscribers that may resume from it.
+    pub(super) fn record(&self, version: &TableVersion) -> Result<()> {
+        let runs: Vec<Digest> = version.layers.all.iter().map(|layer| layer.name).collect();
         let mut files = self.files.lock();
         if files.versions.get(&version.position).is_none_or(|known| known.runs != runs) {
             let text: String = runs.iter().map(|name| name.to_string() + "\n").collect();
-            std::fs::write(self.path("versions", version.position), text)?;
+            std::fs::write(self.path("versions", version.position), text).map_err(|error| write_error(&error))?;
         }
         for name in &runs {
             files.runs.entry(*name).and_modify(|file| file.unused_since = None);
@@ -247,10 +234,24 @@ impl RunStore {
     /// Returns an earlier version of the table that `current` belongs to, if it is still retained.
     pub(crate) fn version_at(&self, namespace: &str, current: &TableVersion, position: Digest) -> Option<TableVersion> {
         let names = self.files.lock().versions.get(&position)?.runs.clone();
-        let runs = names.into_iter().map(|name| Some((name, self.open_run(name)?))).collect::<Option<_>>()?;
-        let version = TableVersion::new(namespace, current.definition.clone(), Arc::clone(&current.codec), runs);
         // The position of another table's version must not reveal that table's rows.
-        (version.position == position).then_some(version)
+        if position_of(namespace, &current.definition, &current.layers.codec, names.iter().copied()) != position {
+            return None;
+        }
+        let converted = |name| {
+            let old = HashedRun::open(&self.path("runs", name))?;
+            self.write_run(name, old.kind, |push| old.convert(&current.layers.codec, push)).ok()
+        };
+        // Opening a run deletes a file in any other format, so the conversion comes first.
+        let layer = |name| Some(Layer { name, run: converted(name).or_else(|| self.open_run(name))? });
+        let layers = names.into_iter().map(layer).collect::<Option<_>>()?;
+        let layers = Layers::new(Arc::clone(&current.layers.codec), layers);
+        let mut version = TableVersion::new(namespace, current.definition.clone(), layers);
+        if version.layers.has_erasures() {
+            let is_shared = |layer: &Layer| current.layers.contains(layer.name);
+            version.keys_by_hash = Derivation::Hash.runs(self, &version.layers, is_shared).ok()?;
+        }
+        Some(version)
     }
 
     /// Deletes the versions that were replaced more than `lifetime` ago or exceed `bytes_max`, and then unused runs.
@@ -271,7 +272,7 @@ impl RunStore {
             .filter(|(position, _)| current.contains(position))
             .for_each(|(_, version)| version.used_at = now);
         newest_first.sort_unstable_by_key(|(position, version)| (!current.contains(position), now - version.used_at));
-        let mut needed = BTreeSet::new();
+        let mut needed = HashSet::new();
         let mut expired = Vec::new();
         let mut history_bytes = 0;
         for (position, version) in newest_first {
@@ -304,17 +305,7 @@ impl RunStore {
     }
 }
 
-/// Returns the tables that the snapshot's job had when it took the snapshot.
-fn tables_of(manifest: &Manifest) -> Result<Vec<MaterializedTable>> {
-    let Some(plan) = &manifest.plan else { return Ok(Vec::new()) };
-    let bytes = BASE64_STANDARD.decode(plan).map_err(|error| {
-        Error::new(Code::Corrupt, format!("the plan of snapshot {} is damaged", manifest.snapshot))
-            .with_detail(error.to_string())
-    })?;
-    Ok(MaterializedTable::all(&decode_graph(&bytes)?))
-}
-
-pub(super) fn write_error(error: &io::Error) -> Error {
+fn write_error(error: &io::Error) -> Error {
     Error::io("could not store the local copy of a materialized table", error)
-        .with_hint("The JobManager's data directory needs space for all materialized tables.")
+        .with_hint("The JobManager's data directory needs space for all materialized tables and their indexes.")
 }

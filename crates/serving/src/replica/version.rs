@@ -1,26 +1,24 @@
-//! The rows of a table in one snapshot: scans, lookups by key, and the changes from another version.
+//! The rows of a table in one snapshot, with their indexes.
 
-use std::collections::VecDeque;
 use std::fmt;
-use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
-use bytes::Bytes;
+use weir_pg_catalog::Index;
+use weir_sorted_runs::Direction;
+use weir_types::Result;
 use weir_types::materialized::MaterializedTable;
-use weir_types::{Error, Result};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::changes::Changes;
 use super::codec::RowCodec;
-use super::merge::{HashGroup, MergedRuns};
-use super::run::{Run, RunCursor, RunKind};
-
-const BATCH_ROWS: usize = 4096;
-const BATCH_BYTES: usize = 1 << 20;
-/// The number of hashes after which a batch ends even if it is empty, so that its reader can be cancelled.
-const BATCH_HASHES: usize = 4 * BATCH_ROWS;
+use super::failures::Failure;
+use super::index::{DerivedRuns, ResolvedIndex, VersionIndex};
+use super::layers::{KeyGroup, Layers, RangeScan, RowFinder, RunKind};
+use super::reader::{ListedRows, OrderedRows, RowReader};
+use super::sort_key::all_keys;
 
 /// A name that is derived from content, and is therefore the same on every server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,218 +46,116 @@ impl FromStr for Digest {
     }
 }
 
+/// Returns the position of the version of a table that consists of these runs.
+pub(super) fn position_of(
+    namespace: &str,
+    table: &MaterializedTable,
+    codec: &RowCodec,
+    runs: impl Iterator<Item = Digest>,
+) -> Digest {
+    let table = [namespace.to_owned(), table.name.clone(), codec.fingerprint.to_string()];
+    Digest::of(table.into_iter().chain(runs.map(|name| name.to_string())))
+}
+
 /// An immutable version of a table.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TableVersion {
     pub(crate) definition: MaterializedTable,
     /// The name under which a subscriber resumes from this version.
     pub(crate) position: Digest,
-    pub(super) codec: Arc<RowCodec>,
-    /// The runs with their names, from the oldest to the newest. Those of different subtasks have no hash in common.
-    pub(super) runs: Vec<(Digest, Arc<Run>)>,
+    /// Set if the rows are incomplete, and must not be read.
+    pub(crate) failure: Option<Arc<Failure>>,
+    pub(super) layers: Arc<Layers>,
+    /// If a layer erases hashes: the indexes by hash, from which a subscriber learns the erased keys.
+    pub(super) keys_by_hash: DerivedRuns,
+    clustered: Option<Arc<VersionIndex>>,
+    /// The secondary indexes, including those that are being built.
+    pub(super) secondary: Vec<(ResolvedIndex, Arc<VersionIndex>)>,
 }
 
 impl TableVersion {
-    pub(super) fn new(
-        namespace: &str,
-        definition: MaterializedTable,
-        codec: Arc<RowCodec>,
-        runs: Vec<(Digest, Arc<Run>)>,
-    ) -> Self {
-        let table = [namespace.to_owned(), definition.name.clone(), codec.fingerprint.to_string()];
-        let position = Digest::of(table.into_iter().chain(runs.iter().map(|(name, _)| name.to_string())));
-        Self { definition, position, codec, runs }
+    pub(super) fn new(namespace: &str, definition: MaterializedTable, layers: Arc<Layers>) -> Self {
+        Self {
+            position: position_of(namespace, &definition, &layers.codec, layers.all.iter().map(|layer| layer.name)),
+            clustered: VersionIndex::clustered(&definition, &layers).map(Arc::new),
+            definition,
+            failure: None,
+            layers,
+            keys_by_hash: Vec::new(),
+            secondary: Vec::new(),
+        }
     }
 
     /// Returns the schema of the rows.
     pub(crate) fn schema(&self) -> &SchemaRef {
-        &self.codec.schema
+        &self.layers.codec.schema
     }
 
     /// Returns whether two versions have the same columns and key.
     pub(crate) fn is_comparable(&self, other: &Self) -> bool {
-        self.codec.fingerprint == other.codec.fingerprint
+        self.layers.codec.fingerprint == other.layers.codec.fingerprint
     }
 
     /// Returns the approximate number of rows. A row that has changed recently can count several times.
     pub(crate) fn row_estimate(&self) -> u64 {
-        self.runs.iter().filter(|(_, run)| run.kind == RunKind::Rows).map(|(_, run)| run.entry_estimate()).sum()
+        self.layers.all.iter().filter(|layer| layer.is(RunKind::Rows)).map(|layer| layer.run.entry_count()).sum()
     }
 
-    /// Returns the size of the local copy.
+    /// Returns the size of the local copy, without its secondary indexes.
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.runs.iter().map(|(_, run)| run.size_bytes()).sum()
+        self.layers.all.iter().map(|layer| layer.run.size_bytes()).sum()
+    }
+
+    /// Returns the size of a secondary index, if it has been built.
+    pub(crate) fn index_bytes(&self, index: &ResolvedIndex) -> Option<u64> {
+        let (_, built) =
+            self.secondary.iter().find(|(own, built)| own == index && built.missing_entries().is_none())?;
+        Some(built.own_runs().map(|(_, run)| run.size_bytes()).sum())
+    }
+
+    /// Returns whether the secondary indexes are exactly these, and have all been built.
+    pub(super) fn has_indexes(&self, indexes: &[ResolvedIndex]) -> bool {
+        self.secondary.iter().map(|(index, _)| index).eq(indexes)
+            && self.secondary.iter().all(|(_, built)| built.missing_entries().is_none())
+    }
+
+    /// Returns the orders in which queries can read the rows.
+    pub(crate) fn indexes(&self) -> Vec<Arc<dyn Index>> {
+        let all = self.clustered.iter().chain(self.secondary.iter().map(|(_, built)| built));
+        all.filter(|index| index.missing_entries().is_none()).map(|index| Arc::clone(index) as _).collect()
     }
 
     pub(super) fn is_damaged(&self) -> bool {
-        self.runs.iter().any(|(_, run)| run.is_damaged())
+        let secondary = self.secondary.iter().flat_map(|(_, built)| built.own_runs().map(|(_, run)| run));
+        let mut runs =
+            self.layers.all.iter().map(|layer| &layer.run).chain(self.keys_by_hash.iter().flatten()).chain(secondary);
+        runs.any(|run| run.is_damaged())
     }
 
-    /// Returns all rows.
-    pub(crate) fn scan(&self) -> Result<RowReader> {
-        Ok(self.reader(Source::All(MergedRuns::open(self.runs.iter().map(|(_, run)| run))?)))
+    /// Returns all rows, in the order of their keys.
+    pub(crate) fn scan(&self) -> RowReader {
+        let scan = RangeScan::new(self.layers.keyed_runs(), vec![all_keys()], Direction::Forward);
+        RowReader::new(
+            &self.layers.codec,
+            OrderedRows { layers: Arc::clone(&self.layers), scan, group: KeyGroup::default() },
+        )
     }
 
-    /// Returns the rows that have one of the keys in `columns`, which correspond to the hashed columns of the table.
-    pub(crate) fn lookup(&self, columns: &[ArrayRef]) -> Result<RowReader> {
-        Ok(self.reader(Source::Keys(self.codec.encode_keys(columns)?.into(), self.cursors())))
+    /// Returns the stored rows that have the same keys as `rows`.
+    pub(crate) fn lookup(&self, rows: &RecordBatch) -> Result<RowReader> {
+        let hashed = self.definition.hashed_columns();
+        let columns = Vec::from_iter(hashed.iter().map(|column| Arc::clone(rows.column(*column))));
+        let append_key = self.layers.codec.key_encoder(&columns)?;
+        let mut keys = vec![Vec::new(); rows.num_rows()];
+        keys.iter_mut().enumerate().for_each(|(row, key)| append_key(row, key));
+        keys.sort_unstable();
+        keys.dedup();
+        let listed = ListedRows { keys: keys.into_iter(), finder: RowFinder::new(&self.layers) };
+        Ok(RowReader::new(&self.layers.codec, listed))
     }
 
     /// Returns the changes that turn `old`, which must be [comparable](Self::is_comparable), into this version.
-    pub(crate) fn changes_since(&self, old: &Self) -> Result<RowReader> {
-        let only_in = |one: &Self, other: &Self| -> Vec<Arc<Run>> {
-            let own = one.runs.iter().filter(|(name, _)| other.runs.iter().all(|(shared, _)| shared != name));
-            own.map(|(_, run)| Arc::clone(run)).collect()
-        };
-        let candidates = MergedRuns::open(only_in(self, old).iter().chain(&only_in(old, self)))?;
-        let old_rows = HashGroup::new(self.codec.is_counted);
-        Ok(self.reader(Source::Changes { candidates, old: old.cursors(), old_rows, new: self.cursors() }))
-    }
-
-    fn cursors(&self) -> Vec<RunCursor> {
-        self.runs.iter().map(|(_, run)| RunCursor::new(Arc::clone(run))).collect()
-    }
-
-    fn reader(&self, source: Source) -> RowReader {
-        let group = HashGroup::new(self.codec.is_counted);
-        RowReader { codec: Arc::clone(&self.codec), source, group, pending: VecDeque::new() }
-    }
-}
-
-/// The kind of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
-    Insert,
-    UpdateBefore,
-    UpdateAfter,
-    Delete,
-}
-
-/// A batch of changes, or of rows that are all inserts.
-#[derive(Debug)]
-pub(crate) struct ChangeBatch {
-    pub(crate) changes: Vec<Change>,
-    /// For each row, its number among the equal rows of the table.
-    pub(crate) copy_numbers: Vec<u64>,
-    pub(crate) rows: RecordBatch,
-}
-
-#[derive(Debug)]
-enum Source {
-    All(MergedRuns),
-    Keys(VecDeque<(u64, Vec<u8>)>, Vec<RunCursor>),
-    Changes {
-        /// The runs that only one of the versions has. The rows of all other hashes are equal.
-        candidates: MergedRuns,
-        old: Vec<RunCursor>,
-        old_rows: HashGroup,
-        new: Vec<RunCursor>,
-    },
-}
-
-/// A row whose copies have not all been returned.
-#[derive(Debug)]
-struct PendingRow {
-    change: Change,
-    bytes: Bytes,
-    copy_numbers: Range<u64>,
-}
-
-/// An iterator over batches of bounded size, which may be empty.
-#[derive(Debug)]
-pub(crate) struct RowReader {
-    codec: Arc<RowCodec>,
-    source: Source,
-    group: HashGroup,
-    pending: VecDeque<PendingRow>,
-}
-
-impl RowReader {
-    /// Adds the rows of the next hash to `pending`. Returns `false` at the end.
-    fn advance(&mut self) -> Result<bool> {
-        let Self { codec, source, group, pending } = self;
-        let mut add = |change, bytes: &Bytes, copy_numbers: Range<u64>| {
-            pending.extend((!copy_numbers.is_empty()).then(|| PendingRow {
-                change,
-                bytes: bytes.clone(),
-                copy_numbers,
-            }));
-        };
-        match source {
-            Source::All(runs) => {
-                if runs.next_group(group)?.is_none() {
-                    return Ok(false);
-                }
-                group.rows().for_each(|(row, copies)| add(Change::Insert, &row.bytes, 0..copies));
-            }
-            Source::Keys(keys, cursors) => {
-                let Some(&(hash, _)) = keys.front() else { return Ok(false) };
-                group.seek(cursors, hash)?;
-                while let Some((_, key)) = keys.pop_front_if(|(other, _)| *other == hash) {
-                    let found = group.rows().filter(|(row, _)| row.key() == key);
-                    found.for_each(|(row, copies)| add(Change::Insert, &row.bytes, 0..copies));
-                }
-            }
-            Source::Changes { candidates, old, old_rows, new } => {
-                let Some(hash) = candidates.next_group(group)? else { return Ok(false) };
-                old_rows.seek(old, hash)?;
-                group.seek(new, hash)?;
-                compare(old_rows, group, codec.is_counted, add);
-            }
-        }
-        Ok(true)
-    }
-
-    fn next_batch(&mut self) -> Result<Option<ChangeBatch>> {
-        let mut changes = Vec::new();
-        let mut copy_numbers = Vec::new();
-        let mut rows: Vec<Bytes> = Vec::new();
-        let mut bytes = 0;
-        let mut hashes = 0;
-        while rows.len() < BATCH_ROWS && bytes < BATCH_BYTES && hashes < BATCH_HASHES {
-            if let Some(row) = self.pending.front_mut() {
-                changes.push(row.change);
-                rows.push(row.bytes.clone());
-                bytes += row.bytes.len();
-                copy_numbers.extend(row.copy_numbers.next());
-                self.pending.pop_front_if(|row| row.copy_numbers.is_empty());
-            } else if self.advance()? {
-                hashes += 1;
-            } else if rows.is_empty() {
-                return Ok(None);
-            } else {
-                break;
-            }
-        }
-        Ok(Some(ChangeBatch { changes, copy_numbers, rows: self.codec.decode(rows.iter().map(|row| &row[..]))? }))
-    }
-}
-
-impl Iterator for RowReader {
-    type Item = Result<ChangeBatch, Error>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.next_batch().transpose()
-    }
-}
-
-/// Passes the changes from the `old` to the `new` rows of one hash to `add`.
-fn compare(old: &HashGroup, new: &HashGroup, is_counted: bool, mut add: impl FnMut(Change, &Bytes, Range<u64>)) {
-    for (before, old_copies) in old.rows() {
-        match new.rows().find(|(after, _)| after.key() == before.key()) {
-            None => add(Change::Delete, &before.bytes, 0..old_copies),
-            Some((after, copies)) if is_counted => {
-                add(Change::Delete, &before.bytes, copies..old_copies);
-                add(Change::Insert, &after.bytes, old_copies..copies);
-            }
-            Some((after, _)) if after.bytes != before.bytes => {
-                add(Change::UpdateBefore, &before.bytes, 0..1);
-                add(Change::UpdateAfter, &after.bytes, 0..1);
-            }
-            Some(_) => {}
-        }
-    }
-    for (after, copies) in new.rows().filter(|(after, _)| old.rows().all(|(before, _)| before.key() != after.key())) {
-        add(Change::Insert, &after.bytes, 0..copies);
+    pub(crate) fn changes_since(&self, old: &Self) -> RowReader {
+        RowReader::new(&self.layers.codec, Changes::new(old, self))
     }
 }

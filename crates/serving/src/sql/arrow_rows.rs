@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use weir_functions::postgres::foreign::in_session_zone;
 use weir_pg_types::arrow::{DECIMAL_DIGITS_MAX, DEFAULT_SCALE, arrow_type, write_column};
 use weir_pg_types::numbers::Numeric;
 use weir_pg_types::{Context, Datum, Modifier};
 
-use super::foreign::in_session_zone;
-use super::rows::{ResultColumn, RowBatch, Rows};
+use super::rows::{Fetched, ResultColumn, RowBatch, Rows};
 use super::{Engine, Plan, Scope};
 use crate::error::{StatementError, StatementResult};
 
@@ -51,14 +51,22 @@ impl ArrowRows {
         self.rows.is_endless
     }
 
-    /// Returns the next batch. The first one is empty, and gives the client the columns even if there are no rows.
-    pub(crate) async fn next(&mut self) -> StatementResult<Option<RecordBatch>> {
+    /// Returns the next batch. The first one is empty, and gives the client the columns even if there are no rows. A later one is
+    /// empty if it comes with a warning.
+    pub(crate) async fn next(&mut self) -> StatementResult<Option<(RecordBatch, Option<String>)>> {
         let Some(schema) = self.schema.clone() else {
             let schema = self.choose_schema().await?;
-            return Ok(Some(RecordBatch::new_empty(Arc::clone(self.schema.insert(schema)))));
+            return Ok(Some((RecordBatch::new_empty(Arc::clone(self.schema.insert(schema))), None)));
         };
-        let batch = if self.sample.is_empty() { self.rows.next().await? } else { self.sample.pop_front() };
-        batch.map(|batch| self.convert(&batch, schema)).transpose()
+        let batch = match self.sample.pop_front() {
+            Some(batch) => batch,
+            None => match self.rows.fetch().await? {
+                Fetched::Rows(batch) => batch,
+                Fetched::Warning(warning) => return Ok(Some((RecordBatch::new_empty(schema), Some(warning)))),
+                Fetched::End => return Ok(None),
+            },
+        };
+        Ok(Some((self.convert(&batch, schema)?, None)))
     }
 
     /// Returns the warnings about the rows so far.

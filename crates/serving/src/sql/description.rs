@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use weir_pg_catalog::{Column, Session, SystemCatalog, TableDescription};
+use weir_pg_catalog::{Column, IndexDescription, Session, SystemCatalog, TableDescription};
 use weir_pg_types::time::Timestamp;
 use weir_pg_types::{Context, Type};
 
@@ -14,7 +14,7 @@ use super::session_settings::{SessionSettings, SettingChange};
 use super::table::{columns_of, is_nested};
 use super::views::Source;
 use crate::error::StatementResult;
-use crate::replica::{Namespace, Table, View};
+use crate::replica::{Namespace, ResolvedIndex, Table, View};
 
 /// A session as one statement sees it.
 #[derive(Debug)]
@@ -125,12 +125,18 @@ fn describe(table: &Table) -> TableDescription {
         false => column,
     };
     let version = table.version(0).and_then(Result::ok);
+    let index = |index: ResolvedIndex| IndexDescription {
+        size_bytes: version.and_then(|version| version.index_bytes(&index)),
+        name: index.name,
+        columns: index.columns,
+    };
     TableDescription {
         schema: schema.to_owned(),
         name: name.to_owned(),
         owner: table.job.owner.clone(),
         columns: columns_of(definition).into_iter().map(as_sent).collect(),
         primary_key: definition.primary_key().to_vec(),
+        indexes: ResolvedIndex::all(&table.indexes, definition).into_iter().map(index).collect(),
         row_estimate: version.map(|version| version.row_estimate()),
         size_bytes: version.map(|version| version.size_bytes()),
         ..TableDescription::default()

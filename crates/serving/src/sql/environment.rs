@@ -14,12 +14,13 @@ use weir_pg_types::{Context, Function, SqlState, Type};
 use super::foreign;
 use super::rows::ResultColumn;
 use super::scope::Scope;
-use super::table::StoredTable;
+use super::table::{StoredTable, unchanged_type};
 use super::views::{Source, divergence};
 use crate::error::StatementResult;
 
 /// The object to which a name refers.
 pub(super) enum Relation {
+    /// A system table, or a writable table with the changes of the transaction.
     System(Arc<dyn Table>),
     Stored(Arc<StoredTable>),
     View(Box<PlainView>),
@@ -28,6 +29,7 @@ pub(super) enum Relation {
 /// A view with the versions of its tables.
 pub(super) struct PlainView {
     name: String,
+    has_postgres_dialect: bool,
     column_names: Vec<String>,
     /// The source text of the query.
     pub(super) text: String,
@@ -69,6 +71,12 @@ impl QueryEnvironment {
     /// Chooses the versions that a session reads of a table, or of the tables of a view.
     pub(super) fn relation(&self, scope: &Scope, source: Source<'_>) -> StatementResult<Relation> {
         let name = source.name().to_owned();
+        let pending = scope.pending.as_ref().filter(|_| scope.settings.savepoint().is_none());
+        if let Source::Table(table) = &source
+            && let Some(pending) = pending.filter(|pending| pending.changes(table.definition()))
+        {
+            return Ok(Relation::System(Arc::clone(pending) as _));
+        }
         let expansion = match source {
             Source::Table(table) => return Ok(Relation::Stored(Arc::new(StoredTable::new(scope.version(table)?)))),
             Source::View(expansion) => *expansion,
@@ -79,6 +87,7 @@ impl QueryEnvironment {
         }
         let view = PlainView {
             name,
+            has_postgres_dialect: expansion.view.has_postgres_dialect,
             column_names: expansion.column_names,
             text: expansion.text.to_owned(),
             query: expansion.query,
@@ -96,7 +105,7 @@ impl QueryEnvironment {
     /// Returns a warning for each view whose rows may be different in a job.
     pub(super) fn divergent_views(&self) -> StatementResult<Vec<String>> {
         let mut warnings = Vec::new();
-        for PlainView { name, query, environment, .. } in self.views() {
+        for PlainView { name, query, environment, .. } in self.views().filter(|view| !view.has_postgres_dialect) {
             let query = environment.bind(query, &[]).map_err(|error| {
                 let error = SqlState::FEATURE_NOT_SUPPORTED
                     .error(format!("only a job can read view {name}"))
@@ -155,7 +164,7 @@ impl QueryEnvironment {
     fn stored_type(&self, table: &TableRef, position: usize) -> Option<DataType> {
         self.relations.values().find_map(|relation| match relation {
             Relation::Stored(own) if std::ptr::addr_eq(Arc::as_ptr(own), Arc::as_ptr(&table.0)) => {
-                Some(own.version.schema().fields().get(position)?.data_type().clone())
+                unchanged_type(own.version.schema().fields().get(position)?)
             }
             Relation::View(view) => view.environment.stored_type(table, position),
             _ => None,

@@ -4,19 +4,21 @@
 //! pool of memory.
 
 mod arrow_rows;
+mod conditions;
 mod description;
 mod environment;
 mod foreign;
 mod query;
 pub(crate) mod routing;
 mod rows;
+mod savepoints;
 mod scope;
 pub(crate) mod session_settings;
 mod subscribe;
 mod table;
 mod views;
+pub(crate) mod write;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,16 +29,15 @@ use weir_pg_sql::execute::Resources;
 use weir_pg_sql::scale::output_modifiers;
 use weir_pg_sql::syntax::{ParsedQuery, Read};
 use weir_pg_types::{Context, Datum, Modifier, SqlState, Type};
-use weir_types::access::Role;
-use weir_types::time::Millis;
 use weir_types::{Code, Error};
 
 pub(crate) use arrow_rows::ArrowRows;
+pub(crate) use conditions::{Condition, list_conditions};
+use conditions::{StalenessWatch, stale_tables, unfinished_tables};
 use description::SessionDescription;
 use environment::{QueryEnvironment, Relation};
-pub(crate) use foreign::zone_name;
 use query::{BoundQuery, Computation};
-pub(crate) use rows::{Columns, ResultColumn, RowBatch, Rows};
+pub(crate) use rows::{Columns, Fetched, ResultColumn, RowBatch, Rows};
 pub(crate) use scope::{Scope, search_path_of};
 pub(crate) use session_settings::{SessionSettings, SettingChange, boolean};
 use subscribe::Subscription;
@@ -45,7 +46,7 @@ use views::Source;
 
 use crate::error::{StatementError, StatementResult};
 use crate::leader::LeaderClient;
-use crate::replica::{Namespace, Published, Replica, Table, TableVersion};
+use crate::replica::{Namespace, Published, Replica, Table};
 use crate::settings::TablesConfig;
 
 /// The number of tokens up to which a query is bound on its session's thread.
@@ -78,6 +79,10 @@ impl ReadStatement {
     pub(crate) fn parameter_count(&self) -> usize {
         self.read.parameter_count()
     }
+
+    pub(crate) fn reads_no_table(&self) -> bool {
+        matches!(&self.read, Read::Query(query) if query.tables.is_empty())
+    }
 }
 
 /// The parameters of a statement.
@@ -100,7 +105,7 @@ pub(crate) struct Plan {
 
 enum PlanKind {
     Query(Box<BoundQuery>, Arc<SessionDescription>),
-    Subscription(Box<Subscription>),
+    Subscription(Box<Subscription>, Box<StalenessWatch>),
 }
 
 impl Engine {
@@ -128,7 +133,10 @@ impl Engine {
             let named = tables_below(scope, &tables, names).into_iter();
             // A transaction cannot wait later, so it waits now for every table that is being brought up to date.
             let others = scope.pinned.iter().flat_map(|_| tables.tables.values()).filter(|table| table.has_version());
-            let is_ready = named.chain(others).all(|table| table.version(scope.log_index).is_some());
+            // A table whose input has failed rows may never get a first version.
+            let is_blocked = |table: &Table| table.failure.is_some() && !table.has_version();
+            let is_ready =
+                named.chain(others).all(|table| table.version(scope.log_index).is_some() || is_blocked(table));
             (is_ready && published.log_index >= scope.log_index).then_some(tables)
         };
         let mut published = self.replica.watch();
@@ -140,12 +148,28 @@ impl Engine {
                 published.changed().await.ok()?;
             }
         };
-        let tables =
-            tokio::time::timeout(scope.timeout(), waiting).await.ok().flatten().ok_or_else(|| not_ready(names))?;
+        let tables = tokio::time::timeout(scope.timeout(), waiting)
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(|| not_ready(names, &self.unfinished_tables(scope, names)))?;
         Ok(scope
             .pinned
             .as_ref()
             .map_or_else(|| Arc::clone(&tables), |pinned| Arc::clone(pinned.get_or_init(|| Arc::clone(&tables)))))
+    }
+
+    /// Describes the progress of the new tables for which a statement has to wait.
+    pub(crate) fn awaited_tables(&self, scope: &Scope, statement: &ReadStatement) -> Vec<String> {
+        let names: Vec<&[String]> = match &statement.read {
+            Read::Query(query) => query.tables.iter().map(|name| &name.parts[..]).collect(),
+            Read::Subscribe { table, .. } => vec![table],
+        };
+        self.unfinished_tables(scope, &names)
+    }
+
+    fn unfinished_tables(&self, scope: &Scope, names: &[&[String]]) -> Vec<String> {
+        unfinished_tables(scope, &scope.readable(self.replica.namespace(&scope.namespace)), names)
     }
 
     /// Plans a statement on the versions that the session sees now. The types of the parameters that are missing or
@@ -162,7 +186,14 @@ impl Engine {
         };
         let current = query.tables.iter().filter(|name| name.savepoint.is_none());
         let current: Vec<&[String]> = current.map(|name| &name.parts[..]).collect();
-        let session = SessionDescription::new(scope, self.tables(scope, &current).await?);
+        let tables = match scope.settings.savepoint() {
+            Some(savepoint) => Box::pin(self.tables_at(scope, savepoint)).await?,
+            None => {
+                scope.saved.lock().take();
+                self.tables(scope, &current).await?
+            }
+        };
+        let session = SessionDescription::new(scope, tables);
         let (catalog, context) = session.begin_statement();
         let mut environment = QueryEnvironment::new(catalog, context);
         for name in &query.tables {
@@ -200,35 +231,22 @@ impl Engine {
     }
 
     async fn plan_subscription(&self, scope: &Scope, name: &[String], after: Option<&str>) -> StatementResult<Plan> {
+        if scope.settings.savepoint().is_some() {
+            return Err(
+                StatementError::unsupported("a subscription to a savepoint").with_hint("Run RESET weir_savepoint.")
+            );
+        }
         let tables = self.tables(&scope.unpinned(), &[name]).await?;
         let table = scope.find(&tables, name).ok_or_else(|| undefined_table(scope, name))?;
-        let subscription = Subscription::new(&self.replica, &scope.namespace, scope.version(table)?, after)?;
+        let subscription = Subscription::new(&self.replica, scope, scope.version(table)?, after)?;
+        let stale_tables = stale_tables(scope, &tables, &[name]);
+        let staleness = StalenessWatch::new(&self.replica, scope, table, !stale_tables.is_empty());
         Ok(Plan {
             columns: subscription.columns(),
             parameter_types: Vec::new(),
-            stale_tables: stale_tables(scope, &tables, &[name]),
+            stale_tables,
             divergent_views: Vec::new(),
-            kind: PlanKind::Subscription(Box::new(subscription)),
-        })
-    }
-
-    async fn version_at(
-        &self,
-        SessionDescription { scope, tables, .. }: &SessionDescription,
-        savepoint: &str,
-        name: &[String],
-    ) -> StatementResult<Arc<TableVersion>> {
-        if !scope.rights.has(Role::Developer, &scope.namespace) {
-            return Err(Error::new(Code::PermissionDenied, "reading a savepoint requires the role developer").into());
-        }
-        let current = scope.find(tables, name).map(|table| table.definition().name.clone());
-        let table = current.or_else(|| scope.candidates(name).into_iter().next()).unwrap_or_else(|| name.join("."));
-        let snapshot = self.leader.snapshot(&scope.login, &scope.namespace, savepoint).await?;
-        let mut versions = self.replica.load(&scope.namespace, snapshot, Some(table.clone())).await?;
-        versions.remove(&table).ok_or_else(|| {
-            SqlState::UNDEFINED_TABLE
-                .error(format!("snapshot {savepoint} does not contain materialized table {table}"))
-                .with_hint("`weir snapshots list` shows the job of each snapshot.")
+            kind: PlanKind::Subscription(Box::new(subscription), Box::new(staleness)),
         })
     }
 }
@@ -273,9 +291,10 @@ impl Plan {
                 rows.session = Some(session);
                 rows
             }
-            PlanKind::Subscription(subscription) => {
+            PlanKind::Subscription(subscription, staleness) => {
                 let mut rows = Rows::spawn(self.columns, &engine.runtime, |output| subscription.run(output));
                 rows.is_endless = true;
+                rows.staleness = Some(staleness);
                 rows
             }
         }
@@ -304,25 +323,10 @@ fn tables_below<'a>(scope: &Scope, tables: &'a Namespace, names: &[&[String]]) -
     names.iter().filter_map(|name| Source::find(scope, tables, name)).flat_map(|source| source.tables()).collect()
 }
 
-/// Returns a message for each of the named tables that is not being refreshed.
-fn stale_tables(scope: &Scope, tables: &Namespace, names: &[&[String]]) -> Vec<String> {
-    let describe = |table: &Table| {
-        let name = &table.definition().name;
-        let stall = table.stall.as_ref()?;
-        let now = Millis(u64::try_from(chrono::Utc::now().timestamp_millis()).ok()?);
-        stall.is_noticeable(now).then(|| match tables.tables.contains_key(&stall.origin) {
-            true => format!("materialized table {name} is stale: {}", stall.describe(name)),
-            // The session may not know of that table.
-            false => format!("materialized table {name} is stale: one of its inputs is not being refreshed"),
-        })
-    };
-    BTreeSet::from_iter(tables_below(scope, tables, names).into_iter().filter_map(describe)).into_iter().collect()
-}
-
-fn not_ready(names: &[&[String]]) -> Error {
+fn not_ready(names: &[&[String]], progress: &[String]) -> Error {
     let names: Vec<String> = names.iter().map(|parts| parts.join(".")).collect();
     Error::new(Code::Timeout, "the materialized tables are not ready to be read")
-        .with_detail(format!("the statement reads {}", names.join(", ")))
+        .with_detail([&[format!("the statement reads {}", names.join(", "))], progress].concat().join("; "))
         .with_hint(
             "A new table is readable after its job's first checkpoint, and after the first copy of its database tables. \
              SHOW MATERIALIZED TABLES names the job, and `weir job show` tells why it waits.",

@@ -131,7 +131,7 @@ impl Drop for Computation {
 }
 
 fn timed_out(timeout: Duration) -> StatementError {
-    let hint = "Filter by the table's key, or raise statement_timeout, up to materialized_tables.statement_timeout.";
+    let hint = "Filter by the table's key, create an index, or raise statement_timeout, up to materialized_tables.statement_timeout.";
     let error = Error::new(Code::Timeout, "canceling statement due to statement timeout");
     error.with_detail(format!("the limit is {} ms", timeout.as_millis())).with_hint(hint).into()
 }

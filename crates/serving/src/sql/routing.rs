@@ -3,6 +3,8 @@
 //! Invariant: the decision depends only on the names and the syntax of the statement and of its views. A mistake in a query of materialized
 //! tables is reported, and never starts a job.
 
+use std::sync::Arc;
+
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 use weir_pg_sql::syntax::{self, Read, TableName, is_word};
 use weir_types::Code;
@@ -91,6 +93,21 @@ pub(crate) async fn plan(
             _ => Err(error),
         },
     }
+}
+
+/// Parses a query, if it reads only materialized tables and their views, and has none of the forms that need a job.
+pub(crate) async fn served_query(
+    engine: &Engine,
+    scope: &Scope,
+    tokens: &[TokenWithSpan],
+) -> StatementResult<Option<Arc<ReadStatement>>> {
+    let tables = engine.tables(scope, &[]).await?;
+    let is_served = |name: &TableName| name.savepoint.is_none() && Source::find(scope, &tables, &name.parts).is_some();
+    let parsed = ReadStatement::parse(tokens.to_vec()).ok().filter(|_| !needs_job(tokens));
+    Ok(parsed.filter(|statement| match &statement.read {
+        Read::Query(query) => query.explain.is_none() && query.tables.iter().all(is_served),
+        Read::Subscribe { .. } => false,
+    }))
 }
 
 fn needs_job(tokens: &[TokenWithSpan]) -> bool {

@@ -4,12 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
+use futures::future::OptionFuture;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use weir_pg_types::{Datum, Modifier, Type};
 use weir_types::Error;
 
+use super::conditions::StalenessWatch;
 use super::description::SessionDescription;
 use super::session_settings::SettingChange;
 use crate::error::StatementResult;
@@ -90,6 +92,17 @@ pub(crate) struct Rows {
     pub(crate) is_endless: bool,
     /// The session as the query sees it, which records the calls of `set_config`.
     pub(super) session: Option<Arc<SessionDescription>>,
+    /// Present for a subscription.
+    pub(super) staleness: Option<Box<StalenessWatch>>,
+}
+
+/// The next part of a result.
+#[derive(Debug)]
+pub(crate) enum Fetched {
+    Rows(RowBatch),
+    /// The table of a subscription has become stale.
+    Warning(String),
+    End,
 }
 
 #[derive(Debug)]
@@ -117,7 +130,7 @@ impl RowSender {
 impl Rows {
     /// Returns a result that has already been computed.
     pub(super) fn ready(columns: Columns, batch: StatementResult<RowBatch>) -> Self {
-        Self { columns, pending: Some(batch), producer: None, is_endless: false, session: None }
+        Self { columns, pending: Some(batch), producer: None, is_endless: false, session: None, staleness: None }
     }
 
     /// Returns a result whose columns are strings. The `values` are in the order of the rows.
@@ -134,7 +147,14 @@ impl Rows {
     ) -> Self {
         let (sender, batches) = mpsc::channel(QUEUE_MAX);
         let task = AbortOnDropHandle::new(runtime.spawn(produce(RowSender(sender))));
-        Self { columns, pending: None, producer: Some(Producer { batches, task }), is_endless: false, session: None }
+        Self {
+            columns,
+            pending: None,
+            producer: Some(Producer { batches, task }),
+            is_endless: false,
+            session: None,
+            staleness: None,
+        }
     }
 
     pub(crate) fn columns(&self) -> &Columns {
@@ -146,18 +166,34 @@ impl Rows {
         self.pending.is_none() && self.producer.as_ref().is_some_and(|producer| producer.batches.is_empty())
     }
 
-    /// Returns the next batch, which is not empty. Cancel safe.
-    pub(crate) async fn next(&mut self) -> StatementResult<Option<RowBatch>> {
+    /// Returns the next batch, which is not empty, or a warning. Cancel safe.
+    pub(crate) async fn fetch(&mut self) -> StatementResult<Fetched> {
         if let Some(pending) = self.pending.take() {
-            return pending.map(|batch| Some(batch).filter(|batch| batch.row_count() > 0));
+            return pending.map(|batch| if batch.row_count() > 0 { Fetched::Rows(batch) } else { Fetched::End });
         }
-        let Some(producer) = &mut self.producer else { return Ok(None) };
-        if let Some(batch) = producer.batches.recv().await {
-            return Ok(Some(batch));
+        let Some(producer) = &mut self.producer else { return Ok(Fetched::End) };
+        let warning = OptionFuture::from(self.staleness.as_deref_mut().map(StalenessWatch::next_warning));
+        tokio::select! {
+            biased;
+            Some(warning) = warning => return warning.map(Fetched::Warning),
+            batch = producer.batches.recv() => if let Some(batch) = batch {
+                return Ok(Fetched::Rows(batch));
+            },
         }
         let ended = (&mut producer.task).await;
         self.producer = None;
-        ended.map_err(crashed)?.map(|()| None)
+        ended.map_err(crashed)?.map(|()| Fetched::End)
+    }
+
+    /// Like [`Rows::fetch`], without the warnings.
+    pub(crate) async fn next(&mut self) -> StatementResult<Option<RowBatch>> {
+        loop {
+            match self.fetch().await? {
+                Fetched::Rows(batch) => return Ok(Some(batch)),
+                Fetched::Warning(_) => {}
+                Fetched::End => return Ok(None),
+            }
+        }
     }
 
     /// Makes `batch` the next one.

@@ -3,14 +3,17 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use weir_pg_catalog::SystemCatalog;
 use weir_pg_types::time::Timestamp;
 use weir_types::access::Rights;
-use weir_types::{Code, Error, Result};
+use weir_types::{Code, Error};
 
 use super::session_settings::{SessionSettings, quoted_schema};
+use super::write::PendingChanges;
+use crate::error::StatementResult;
 use crate::leader::Login;
-use crate::replica::{Namespace, Table, TableVersion};
+use crate::replica::{Namespace, SavedTables, Table, TableVersion};
 
 /// The name under which PostgreSQL clients see Weir's default database.
 pub(super) const DEFAULT_SCHEMA: &str = "public";
@@ -36,6 +39,10 @@ pub(crate) struct Scope {
     pub(crate) transaction_time: Option<Timestamp>,
     /// The tables that all statements of a transaction read, once its first statement has chosen them.
     pub(crate) pinned: Option<Arc<OnceLock<Arc<Namespace>>>>,
+    /// The tables that the session has last read through the parameter `weir_savepoint`.
+    pub(super) saved: Arc<Mutex<Option<Arc<SavedTables>>>>,
+    /// The changes that the transaction has made to a writable table.
+    pub(crate) pending: Option<Arc<PendingChanges>>,
 }
 
 impl Scope {
@@ -58,6 +65,8 @@ impl Scope {
             settings: Arc::default(),
             transaction_time: None,
             pinned: None,
+            saved: Arc::default(),
+            pending: None,
         }
     }
 
@@ -87,6 +96,12 @@ impl Scope {
     pub(crate) fn database(&self) -> &str {
         let schema = self.settings.search_path.iter().find(|schema| !SystemCatalog::is_system_schema(schema));
         schema.filter(|schema| !is_default_schema(schema)).map_or("", String::as_str)
+    }
+
+    /// Returns the databases of Weir in the search path.
+    pub(crate) fn databases(&self) -> Vec<String> {
+        let schemas = self.settings.search_path.iter().filter(|schema| !SystemCatalog::is_system_schema(schema));
+        schemas.map(|schema| if is_default_schema(schema) { DEFAULT_DATABASE } else { schema }.to_owned()).collect()
     }
 
     /// Splits the name `[[database.]schema.]table` into its schema, if it has one, and its table.
@@ -127,17 +142,24 @@ impl Scope {
 
     /// Returns the materialized table to which a name refers.
     pub(super) fn find<'a>(&self, tables: &'a Namespace, parts: &[String]) -> Option<&'a Table> {
-        self.candidates(parts).iter().find_map(|name| tables.tables.get(name))
+        tables.tables.get(tables.resolve(&self.candidates(parts))?)
     }
 
     /// Returns the version of a table that the session reads.
-    pub(super) fn version(&self, table: &Table) -> Result<Arc<TableVersion>> {
+    pub(super) fn version(&self, table: &Table) -> StatementResult<Arc<TableVersion>> {
+        self.check_failure(table)?;
         let began_earlier = || {
             let name = &table.definition().name;
             let message = format!("materialized table {name} had no snapshot when the transaction began");
             Error::new(Code::FailedPrecondition, message).with_hint("End the transaction, and read the table again.")
         };
-        table.version(self.log_index).ok_or_else(began_earlier)?.cloned()
+        Ok(table.version(self.log_index).ok_or_else(began_earlier)?.cloned()?)
+    }
+
+    /// Rejects the read of a table that lacks failed rows.
+    pub(crate) fn check_failure(&self, table: &Table) -> StatementResult<()> {
+        let shows_input = self.rights.reads_all_tables(&self.namespace);
+        table.failure.as_ref().map_or(Ok(()), |failure| Err(failure.error(&table.definition().name, shows_input)))
     }
 }
 

@@ -26,6 +26,8 @@ pub(crate) const READ_COMMITTED: &str = "read committed";
 pub(crate) const ISOLATION_LEVELS: [&str; 4] = ["serializable", "repeatable read", READ_COMMITTED, "read uncommitted"];
 /// Whether reading a table that is not being refreshed causes a `warning` or an `error`.
 const STALE_TABLES: &str = "weir_stale_tables";
+/// The savepoint from which queries read all tables, unless it is empty.
+const SAVEPOINT: &str = "weir_savepoint";
 const MESSAGE_LEVEL: &str = "client_min_messages";
 const MESSAGE_LEVELS: [&str; 11] =
     ["debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "info", "notice", "warning", "error"];
@@ -95,6 +97,7 @@ static PARAMETERS: LazyLock<Vec<(&str, &str, Domain)>> = LazyLock::new(|| {
         (READ_ONLY, "off", Domain::Boolean),
         ("transaction_timeout", "0", Domain::Duration),
         ("transform_null_equals", "off", CONSTANT),
+        (SAVEPOINT, "", Domain::Text),
         (STALE_TABLES, "warning", Domain::Choice(&["warning", "error"])),
     ]
 });
@@ -217,6 +220,11 @@ impl SessionSettings {
             Domain::Text if name == TIME_ZONE => Ok(TimeZone::parse(value)?.name().to_owned()),
             Domain::Text => Ok(value.to_owned()),
         }
+    }
+
+    /// Returns the savepoint from which the session reads its tables.
+    pub(crate) fn savepoint(&self) -> Option<&str> {
+        self.get(SAVEPOINT).filter(|name| !name.is_empty())
     }
 
     /// Returns whether the session has asked for an error in place of stale rows.

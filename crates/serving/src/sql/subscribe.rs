@@ -10,8 +10,9 @@ use weir_pg_types::arrow::append_rows;
 use weir_pg_types::{Datum, SqlState};
 use weir_types::{Code, Error};
 
+use super::Scope;
 use super::rows::{Columns, ResultColumn, RowBatch, RowSender};
-use super::table::{columns_of, is_nested};
+use super::table::{columns_of, is_nested, unchanged_type};
 use crate::error::{StatementError, StatementResult, state};
 use crate::replica::{Change, ChangeBatch, Replica, RowReader, TableVersion};
 
@@ -21,7 +22,7 @@ const COMMIT: &str = "commit";
 #[derive(Debug)]
 pub(super) struct Subscription {
     replica: Arc<Replica>,
-    namespace: String,
+    scope: Scope,
     /// The version that the subscriber already has.
     known: Option<TableVersion>,
     current: Arc<TableVersion>,
@@ -31,13 +32,15 @@ impl Subscription {
     /// Begins at the version `current`, or at the earlier position `after`.
     pub(super) fn new(
         replica: &Arc<Replica>,
-        namespace: &str,
+        scope: &Scope,
         current: Arc<TableVersion>,
         after: Option<&str>,
     ) -> StatementResult<Self> {
         let resume = |position: &str| {
-            let known =
-                position.parse().ok().and_then(|position| replica.store.version_at(namespace, &current, position));
+            let known = position
+                .parse()
+                .ok()
+                .and_then(|position| replica.store.version_at(&scope.namespace, &current, position));
             known.ok_or_else(|| {
                 let message = format!("position '{position:.40}' of table {} is not retained", current.definition.name);
                 let hint = "Discard the rows that you have, and subscribe without AFTER.";
@@ -45,14 +48,14 @@ impl Subscription {
             })
         };
         let known = after.map(resume).transpose()?;
-        Ok(Self { replica: Arc::clone(replica), namespace: namespace.to_owned(), known, current })
+        Ok(Self { replica: Arc::clone(replica), scope: scope.unpinned(), known, current })
     }
 
     pub(super) fn columns(&self) -> Columns {
         let stored = columns_of(&self.current.definition).into_iter().zip(self.current.schema().fields());
         let stored = stored.map(|(Column { name, data_type, modifier, .. }, field)| ResultColumn {
             is_sent_as_json: is_nested(&data_type),
-            stored_type: Some(field.data_type().clone()),
+            stored_type: unchanged_type(field),
             name,
             data_type,
             modifier,
@@ -60,16 +63,16 @@ impl Subscription {
         ["weir_op", "weir_position"].map(ResultColumn::text).into_iter().chain(stored).collect()
     }
 
-    /// Sends rows until the table is dropped or gets other columns.
+    /// Sends rows until the table is dropped, gets other columns or has a failed row.
     pub(super) async fn run(mut self, output: RowSender) -> StatementResult<()> {
         let mut changes = match self.known.take() {
-            Some(known) => self.current.changes_since(&known)?,
-            None => self.current.scan()?,
+            Some(known) => self.current.changes_since(&known),
+            None => self.current.scan(),
         };
         loop {
             self.send(changes, &output).await?;
             let next = self.next_version().await?;
-            changes = next.changes_since(&self.current)?;
+            changes = next.changes_since(&self.current);
             self.current = next;
         }
     }
@@ -97,10 +100,11 @@ impl Subscription {
         let name = &self.current.definition.name;
         let mut published = self.replica.watch();
         loop {
-            let tables = published.borrow_and_update().namespace(&self.namespace);
+            let tables = published.borrow_and_update().namespace(&self.scope.namespace);
             let Some(table) = tables.tables.get(name) else {
                 return Err(SqlState::UNDEFINED_TABLE.error(format!("materialized table {name} was dropped")));
             };
+            self.scope.check_failure(table)?;
             if let Some(version) =
                 table.version(0).transpose()?.filter(|version| version.position != self.current.position)
             {

@@ -2,41 +2,25 @@
 
 use std::sync::Arc;
 
-use arrow::array::ArrayRef;
-use arrow::datatypes::FieldRef;
-use weir_pg_catalog::{Column, RowSource, Table};
-use weir_pg_types::arrow::{append_rows, type_of, write_column};
-use weir_pg_types::{Context, Datum, Type};
+use arrow::datatypes::{DataType, FieldRef};
+use weir_pg_catalog::{Column, Index, RowSource, Table};
+use weir_pg_types::Type;
+use weir_pg_types::arrow::{contains_numeric_type, type_of};
 use weir_types::materialized::MaterializedTable;
 
 use super::scope::schema_and_name;
 use crate::error::StatementResult;
-use crate::replica::{RowReader, TableVersion};
+use crate::replica::TableVersion;
 
 pub(super) struct StoredTable {
     pub(super) version: Arc<TableVersion>,
     columns: Vec<Column>,
-    index_columns: Vec<usize>,
+    indexes: Vec<Arc<dyn Index>>,
 }
 
 impl StoredTable {
     pub(super) fn new(version: Arc<TableVersion>) -> Self {
-        let columns = columns_of(&version.definition);
-        let mut index_columns = version.definition.hashed_columns();
-        if !index_columns.iter().all(|column| has_one_encoding(&columns[*column].data_type)) {
-            index_columns.clear();
-        }
-        Self { version, columns, index_columns }
-    }
-
-    /// Returns the columns of keys in their stored types. A rounded key only finds rows that the query then discards.
-    fn key_columns(&self, keys: &[&Vec<Datum>]) -> StatementResult<Vec<ArrayRef>> {
-        let column = |(place, column): (usize, &usize)| {
-            let stored_type = self.version.schema().field(*column).data_type();
-            let values = keys.iter().map(|key| &key[place]);
-            write_column(values, &self.columns[*column].data_type, stored_type, &Context::default())
-        };
-        self.index_columns.iter().enumerate().map(column).collect()
+        Self { columns: columns_of(&version.definition), indexes: version.indexes(), version }
     }
 }
 
@@ -58,35 +42,11 @@ impl Table for StoredTable {
     }
 
     fn scan(self: Arc<Self>, columns: &[usize]) -> StatementResult<Box<dyn RowSource>> {
-        Ok(Box::new(Scan { reader: self.version.scan()?, columns: columns.to_vec() }))
+        Ok(self.version.scan().project(columns))
     }
 
-    fn index_columns(&self) -> &[usize] {
-        &self.index_columns
-    }
-
-    fn lookup(self: Arc<Self>, columns: &[usize], keys: &[Vec<Datum>]) -> StatementResult<Box<dyn RowSource>> {
-        let mut keys: Vec<&Vec<Datum>> = keys.iter().collect();
-        let key_columns = self.key_columns(&keys).or_else(|_| {
-            // No row has a key that its columns cannot hold.
-            keys.retain(|key| self.key_columns(&[key]).is_ok());
-            self.key_columns(&keys)
-        })?;
-        Ok(Box::new(Scan { reader: self.version.lookup(&key_columns)?, columns: columns.to_vec() }))
-    }
-}
-
-struct Scan {
-    reader: RowReader,
-    columns: Vec<usize>,
-}
-
-impl RowSource for Scan {
-    fn next_batch(&mut self, values: &mut Vec<Datum>) -> StatementResult<Option<usize>> {
-        let Some(batch) = self.reader.next().transpose()? else { return Ok(None) };
-        let columns: Vec<ArrayRef> = self.columns.iter().map(|column| Arc::clone(batch.rows.column(*column))).collect();
-        append_rows(&columns, values)?;
-        Ok(Some(batch.rows.num_rows()))
+    fn indexes(&self) -> &[Arc<dyn Index>] {
+        &self.indexes
     }
 }
 
@@ -98,12 +58,12 @@ pub(super) fn columns_of(table: &MaterializedTable) -> Vec<Column> {
     table.schema.fields().iter().map(column).collect()
 }
 
+/// Returns the type in which clients of Arrow receive a stored column, unless its numbers must be given one scale.
+pub(super) fn unchanged_type(field: &FieldRef) -> Option<DataType> {
+    Some(field.data_type().clone()).filter(|data_type| !contains_numeric_type(data_type))
+}
+
 /// Returns whether a type is a row, a map, or an array of anything but scalars.
 pub(super) fn is_nested(data_type: &Type) -> bool {
     data_type.element().unwrap_or(data_type).scalar().is_none()
-}
-
-/// Returns whether the equal values of a type are stored as equal bytes, which `0.0` and `-0.0` are not.
-fn has_one_encoding(data_type: &Type) -> bool {
-    data_type.scalar().is_some() && ![Type::FLOAT4, Type::FLOAT8, Type::INTERVAL].contains(data_type)
 }

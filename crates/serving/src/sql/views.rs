@@ -1,7 +1,7 @@
 //! Resolves names to materialized tables, and to the plain views that read only such tables.
 //!
-//! A query reads the text of a view by its own rules, whereas a job reads it by Flink's. [`divergence`] finds the views for
-//! which that can matter.
+//! A query reads the text of a view by its own rules, whereas a job reads it by Flink's unless the view has PostgreSQL's
+//! dialect. [`divergence`] finds the views for which that can matter.
 
 use std::collections::HashMap;
 
@@ -29,7 +29,7 @@ pub(super) enum Source<'a> {
 
 /// A view with the objects that it reads.
 pub(super) struct Expansion<'a> {
-    view: &'a View,
+    pub(super) view: &'a View,
     /// The declared names of the columns, or none.
     pub(super) column_names: Vec<String>,
     /// The source text of the query.
@@ -76,7 +76,7 @@ struct Resolver<'a, 's> {
 impl<'a> Resolver<'a, '_> {
     fn first(&mut self, candidates: Vec<String>, depth: usize) -> Option<Source<'a>> {
         let Namespace { tables, views, .. } = self.tables;
-        let name = candidates.iter().find(|name| tables.contains_key(*name) || views.contains_key(*name))?;
+        let name = self.tables.resolve(&candidates)?;
         match tables.get(name) {
             Some(table) => Some(Source::Table(table)),
             None => self.expand(views.get(name)?, depth).map(|expansion| Source::View(Box::new(expansion))),
@@ -94,7 +94,7 @@ impl<'a> Resolver<'a, '_> {
             let candidate = self.scope.name_in(&view.declaration.database, &name.parts);
             sources.insert(name.clone(), self.first(vec![candidate], depth + 1)?);
         }
-        (!sources.is_empty()).then(|| Expansion { view, column_names: column_names(&head), text, query, sources })
+        Some(Expansion { view, column_names: column_names(&head), text, query, sources })
     }
 }
 

@@ -79,6 +79,7 @@ impl JobSpec {
                     stream: self.stream.clone(),
                 }),
                 splits: self.splits(store, now),
+                backlog: Default::default(),
             }],
             store: None,
             restore: None,
@@ -137,6 +138,7 @@ impl JobSpec {
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
             ignores_update_before: false,
+            lineage: Default::default(),
         };
         JobGraph {
             name: self.id.to_string(),
@@ -155,7 +157,8 @@ impl JobSpec {
                 to: OperatorId(1),
                 input: 0,
                 exchange: if self.one_to_one { Exchange::Forward } else { Exchange::Hash { keys: Vec::new() } },
-            }],
+            }]
+            .into(),
             expression_version: String::new(),
         }
     }

@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use weir_coordination::metadata::{Command, JobRecord, SnapshotEntry, State};
 use weir_metadata_proto::commands::{decode_command, encode_reply};
 use weir_metadata_proto::state::{decode_state, encode_state};
-use weir_replication::stepwise::{Member, Request, Shared};
-use weir_replication::{Config, NodeId, StateMachine, Status};
+use weir_raft_log::stepwise::{Member, Request, Shared};
+use weir_raft_log::{Config, NodeId, StateMachine, Status};
 use weir_types::ids::{BarrierId, JobId, RequestId, SnapshotId};
 use weir_types::job::JobState;
 use weir_types::quota::QuotaLevel;
@@ -122,7 +122,7 @@ impl Machine {
 }
 
 impl StateMachine for Machine {
-    fn apply(&mut self, command: weir_replication::Command<'_>) -> Bytes {
+    fn apply(&mut self, command: weir_raft_log::Command<'_>) -> Bytes {
         let (now, decoded) = timed(|| decode_command(command.data)).unwrap();
         let ends = match &decoded {
             Command::Complete(completion) => Some((completion.snapshot.clone(), completion.nonce.0.clone(), true)),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use weir_coordination::leader::Event;
-use weir_replication::Role;
+use weir_raft_log::Role;
 use weir_types::deployment::SubtaskState;
 use weir_types::graph::JobOptions;
 use weir_types::ids::{Attempt, JobId, Parallelism, RequestId, SnapshotId, SubtaskId, TaskManagerId};

@@ -13,8 +13,8 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use super::world::Running;
 use crate::random::Random;
-use weir_replication::stepwise::Request;
-use weir_replication::{Error, Result};
+use weir_raft_log::stepwise::Request;
+use weir_raft_log::{Error, Result};
 
 /// The maximum number of operations in flight.
 const OUTSTANDING_MAX: usize = 4;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use weir_replication::{Command, StateMachine};
+use weir_raft_log::{Command, StateMachine};
 
 /// Everything that any member has applied.
 #[derive(Default)]

@@ -13,9 +13,9 @@ use super::ledger::{History, Ledger};
 use crate::disk::Disk;
 use crate::network::{Network, Weather};
 use crate::random::Random;
-use weir_replication::Result;
-use weir_replication::stepwise::{Member, Request, Shared};
-use weir_replication::{Config, MemberChange, NodeId, Role, Status};
+use weir_raft_log::Result;
+use weir_raft_log::stepwise::{Member, Request, Shared};
+use weir_raft_log::{Config, MemberChange, NodeId, Role, Status};
 
 /// How long faults are injected.
 const TROUBLED_TICKS: u64 = 160;

@@ -5,6 +5,9 @@
 pub(crate) mod equivalents;
 pub(crate) mod time_patterns;
 
+use arrow::datatypes::DataType;
+use sqlparser::ast::{Array, Expr, Value, ValueWithSpan};
+
 use crate::error::nearest;
 
 /// The extensions by which a table name is taken for the name of a file.
@@ -43,6 +46,42 @@ pub(crate) fn for_column(name: &str, columns: &[&str]) -> String {
         (false, false) => format!("Columns are {list}."),
         (false, true) => format!("Columns are {list}. {UNNAMED}"),
     }
+}
+
+/// Returns the hint for an expression of `data_type` in a place that needs a number.
+pub(crate) fn for_number(expr: &Expr, data_type: &DataType) -> Option<String> {
+    let as_name = |name: &str| {
+        Some(format!("If this is the name of a column, quote it with backticks: `{}`.", name.replace('`', "``")))
+    };
+    match expr {
+        Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) => as_name(text),
+        Expr::Array(Array { elem, named: false }) => match &elem[..] {
+            [Expr::Identifier(name)] => as_name(&name.value),
+            _ => None,
+        },
+        _ if *data_type != DataType::Utf8 => None,
+        Expr::Identifier(name) => {
+            Some(format!("If its strings are plain numbers, convert it: CAST({} AS DOUBLE).", written(&name.value)))
+        }
+        _ => Some("If its strings are plain numbers, convert it: CAST(… AS DOUBLE).".to_owned()),
+    }
+}
+
+/// Returns the type that holds the values of a type of PostgreSQL or MySQL.
+pub(crate) fn own_type(name: &str) -> Option<&'static str> {
+    Some(match name.to_uppercase().as_str() {
+        "TEXT" | "MEDIUMTEXT" | "LONGTEXT" | "CITEXT" | "JSON" | "JSONB" | "UUID" | "XML" | "INET" | "ENUM" => "STRING",
+        "BYTEA" | "BLOB" | "LONGBLOB" => "BYTES",
+        "INT2" | "SMALLSERIAL" => "SMALLINT",
+        "INT4" | "SERIAL" | "MEDIUMINT" => "INT",
+        "INT8" | "BIGSERIAL" => "BIGINT",
+        "FLOAT4" => "FLOAT",
+        "FLOAT8" => "DOUBLE",
+        "BOOL" => "BOOLEAN",
+        "DATETIME" => "TIMESTAMP",
+        "TIMESTAMPTZ" => "TIMESTAMP_LTZ",
+        _ => return None,
+    })
 }
 
 /// Returns the hint for an unknown table whose name looks like that of a file.

@@ -95,8 +95,23 @@ pub(crate) fn translated(pattern: &str) -> Option<String> {
     Some(format!("'{java}'"))
 }
 
-/// Returns the remedy for a pattern that is invalid or foreign.
-pub(crate) fn remedy(pattern: &str) -> String {
-    let java = translated(pattern).filter(|_| is_foreign(pattern));
+/// Returns a Java pattern with the year and the day of the month in place of the week's year and the day of
+/// the year. Quoted text is unchanged.
+fn with_calendar_fields(pattern: &str) -> String {
+    let has_month = pattern.contains('M');
+    let parts = pattern.split('\'').enumerate().map(|(index, part)| match index % 2 {
+        0 if has_month => part.replace('Y', "y").replace("DD", "dd"),
+        0 => part.replace('Y', "y"),
+        _ => part.to_owned(),
+    });
+    Vec::from_iter(parts).join("'")
+}
+
+/// Returns the remedy for a pattern of `function` that is invalid or foreign.
+pub(crate) fn remedy(function: &str, pattern: &str) -> String {
+    let corrected = with_calendar_fields(pattern);
+    let is_usable = !is_foreign(&corrected) && weir_functions::check_time_pattern(function, &corrected).is_ok();
+    let corrected = is_usable.then(|| format!("'{}'", corrected.replace('\'', "''")));
+    let java = translated(pattern).filter(|_| is_foreign(pattern)).or(corrected);
     format!("Use a Java date-time pattern: {}.", java.as_deref().unwrap_or(EXAMPLE))
 }

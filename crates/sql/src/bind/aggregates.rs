@@ -9,12 +9,14 @@ use datafusion::logical_expr::{Case, lit};
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Spanned};
 use weir_functions::types;
-use weir_types::Result;
+use weir_pg_types::arrow::{contains_numeric_type, is_numeric_type};
 use weir_types::graph::AggregateFunction;
 use weir_types::spelling::plural;
+use weir_types::{Error, Result};
 
 use super::context::{Context, Value, call_placeholder};
-use super::postgres::check_comparable;
+use super::postgres::numerics::{FIXED_SCALE_HINT, comparable};
+use crate::advice;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::Call;
 use crate::relations::simplify::{can_fail, conjunction};
@@ -123,6 +125,17 @@ impl Context<'_> {
         bind(Self { calls: None, scalars, ..self }, &collect)
     }
 
+    /// Creates the error for the first of `args`, whose `value` an aggregate cannot compute with.
+    fn not_numeric(self, name: &str, args: &[&FunctionArgExpr], value: &Value) -> Error {
+        let hint = match args.first() {
+            Some(FunctionArgExpr::Expr(expr)) if self.rules.dialect() != Dialect::Postgres => {
+                advice::for_number(expr, &value.data_type)
+            }
+            _ => None,
+        };
+        Error { hint, ..invalid(self.at, format!("{name} does not take {}", value.type_name())) }
+    }
+
     /// Binds an aggregate's arguments in this context and registers the call through `collect`.
     pub(super) fn collected(
         self,
@@ -144,8 +157,8 @@ impl Context<'_> {
             [FunctionArgExpr::Expr(expr), FunctionArgExpr::Expr(part)] if aggregate == Aggregate::Percentile => {
                 fraction = Some(self.fraction(part)?);
                 let number = self.bind(expr)?;
-                if !types::is_numeric(&number.data_type) {
-                    return Err(invalid(self.at, format!("{name} does not take {}", number.type_name())));
+                if !types::is_numeric(&number.data_type) && !is_numeric_type(&number.data_type) {
+                    return Err(self.not_numeric(name, args, &number));
                 }
                 Some(self.cast(number, &DataType::Float64)?)
             }
@@ -161,21 +174,29 @@ impl Context<'_> {
                 return Err(unsupported(self.at, what, format!("It takes {takes}.")));
             }
         };
-        if distinct || matches!(function, AggregateFunction::Min | AggregateFunction::Max) {
-            check_comparable(argument.as_ref().and_then(|value| value.lossy_type), self.at)?;
-        }
+        let is_compared = distinct || matches!(function, AggregateFunction::Min | AggregateFunction::Max);
+        let has_numerics = argument.as_ref().is_some_and(|value| contains_numeric_type(&value.data_type));
+        let what = "this aggregate of quotients or averages in a materialized view";
+        refuse_if(
+            is_compared && has_numerics && function != AggregateFunction::Count,
+            self.at,
+            what,
+            FIXED_SCALE_HINT,
+        )?;
+        let argument = argument.map(|it| if is_compared { comparable(it, self.at) } else { Ok(it) }).transpose()?;
         let data_type = match &argument {
             None => DataType::Int64,
             Some(value) if aggregate == Aggregate::Joined && value.data_type != DataType::Utf8 => {
                 return Err(invalid(self.at, format!("{name} does not take {}", value.type_name()))
                     .with_hint("CAST it to STRING."));
             }
-            Some(value) => result_type(function, &value.data_type)
-                .ok_or_else(|| invalid(self.at, format!("{name} does not take {}", value.type_name())))?,
+            Some(value) => {
+                result_type(function, &value.data_type).ok_or_else(|| self.not_numeric(name, args, value))?
+            }
         };
         let mut filter = filter.map(|filter| self.condition(filter)).transpose()?.map(|filter| filter.expr);
         // The operators evaluate an argument for every row, but PostgreSQL only for those that pass the filter.
-        let guard = filter.as_ref().filter(|_| self.dialect == Dialect::Postgres).cloned();
+        let guard = filter.as_ref().filter(|_| self.rules.dialect() == Dialect::Postgres).cloned();
         let guarded = |expr: Expr| match &guard {
             Some(guard) if can_fail(&expr) => {
                 Expr::Case(Case::new(None, vec![(Box::new(guard.clone()), Box::new(expr))], None))
@@ -274,7 +295,7 @@ impl Context<'_> {
         let mut parts = Vec::new();
         let mut letters = String::new();
         for by in order {
-            let key = self.bind(&by.expr)?;
+            let key = comparable(self.bind(&by.expr)?, start(by.expr.span(), self.at))?;
             let sort = self.sort_by(&key, by)?;
             if parts.is_empty() && key.expr == value.expr {
                 // The first sort key is the value itself, so further keys would only reorder equal values.
@@ -304,6 +325,7 @@ impl Context<'_> {
                 return Err(invalid(self.at, format!("{name} does not take * together with other arguments")));
             };
             let value = self.bind(expr)?;
+            let value = if contains_numeric_type(&value.data_type) { comparable(value, self.at)? } else { value };
             if value.data_type == DataType::Null {
                 return Err(invalid(self.at, format!("{name} cannot compare values of type {}", value.type_name())));
             }

@@ -7,14 +7,17 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::{self, CastKind};
 use weir_functions::time::{parse_temporal, show_temporal};
 use weir_functions::types::{self, Arithmetic};
+use weir_pg_types::arrow::{contains_numeric_type, with_decimals};
 use weir_types::Result;
 
 use super::context::{Context, Value};
 use super::lengths;
+use super::postgres::numerics;
 use crate::advice;
 use crate::error::{invalid, refuse_if, unsupported};
 use crate::relations::Column;
 use crate::syntax::data_type;
+use crate::syntax::dialect::Rules;
 
 /// A query's column and the table's column that it is written to.
 pub(crate) struct Assignment<'a> {
@@ -143,6 +146,9 @@ impl Context<'_> {
         if value.data_type == *target {
             return Ok(value);
         }
+        if contains_numeric_type(&value.data_type) || contains_numeric_type(target) {
+            return numerics::converted(value, target);
+        }
         if let Some(constant) = self.constant_cast(value.clone(), target) {
             return Ok(constant);
         }
@@ -182,6 +188,11 @@ impl Context<'_> {
             let local = self.udf("$to_local", vec![expr, lit(self.time_zone)])?;
             return self.convert_or_done(Value::new(local, DataType::Timestamp(unit, None), nullable), target, attempt);
         }
+        if self.rules == Rules::Postgres
+            && let Some(instant) = self.postgres_instant(&Value::new(expr.clone(), from.clone(), nullable), target)?
+        {
+            return Ok(instant);
+        }
         // Strings are handled below, because an offset in the string overrides the session time zone.
         if from != DataType::Utf8 && !types::is_instant(&from) && types::is_instant(target) {
             let DataType::Timestamp(unit, _) = target else { return Err(invalid(self.at, "expected a TIMESTAMP_LTZ")) };
@@ -209,7 +220,7 @@ impl Context<'_> {
     /// Converts a value to the type, length and nullability of the table column that it is written to.
     pub(crate) fn assign(self, assignment: Assignment<'_>) -> Result<Value> {
         let Assignment { value, name, target } = assignment;
-        if !types::casts_implicitly(&value.data_type, &target.data_type) {
+        if !types::casts_implicitly(&with_decimals(&value.data_type), &target.data_type) {
             let wanted = types::name(&target.data_type);
             let (subject, operand) = match advice::is_generated(name) {
                 true => ("the expression".to_owned(), "…".to_owned()),

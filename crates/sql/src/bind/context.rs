@@ -19,7 +19,7 @@ use super::navigation::Navigation;
 use super::scope::{Outer, Scope};
 use crate::error::start;
 use crate::relations::{Call, Column, OverWindow, Role, Sort, column};
-use crate::syntax::dialect::Dialect;
+use crate::syntax::dialect::Rules;
 
 /// A bound expression with its type.
 #[derive(Debug)]
@@ -101,7 +101,9 @@ pub(crate) struct Context<'a> {
     pub(crate) depth: u16,
     /// Whether operators must not copy their operands. See [`super::copies`].
     pub(crate) avoids_copies: bool,
-    pub(crate) dialect: Dialect,
+    pub(crate) rules: Rules,
+    /// Whether the expression is an argument of one of Flink's functions, which need numbers of a fixed scale.
+    pub(crate) is_flink_argument: bool,
     /// The values of `$1` to `$n` in a node whose operands [`super::postgres`] has already bound.
     pub(crate) operands: &'a [Value],
 }
@@ -129,7 +131,8 @@ impl<'a> Context<'a> {
             accumulators: Accumulators::Never,
             depth: 0,
             avoids_copies: false,
-            dialect: Dialect::Flink,
+            rules: Rules::Flink,
+            is_flink_argument: false,
             operands: &[],
         }
     }

@@ -1,7 +1,7 @@
 //! The functions that a script has created, and the signatures that its calls have resolved.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
@@ -10,6 +10,7 @@ use sqlparser::ast::{self, ObjectName, Select};
 use weir_functions::{budget, types};
 use weir_sql_visit::SyntaxTree;
 use weir_types::artifact::ArtifactRef;
+use weir_types::declared::Inputs;
 use weir_types::function::{
     BoundFunction, FunctionDefinition, FunctionId, FunctionResolver, JobFunctions, Language, LiteralArguments,
     NamedParameter,
@@ -35,6 +36,8 @@ pub(crate) struct FunctionEntry {
     pub(crate) implementation: Option<Implementation>,
     /// Whether this is a stored function with the name of a built-in one, which takes precedence.
     pub(crate) is_shadowed: bool,
+    /// The functions that its body calls.
+    pub(crate) inputs: Inputs,
 }
 
 /// The way in which a call is planned.
@@ -66,6 +69,8 @@ pub(crate) struct FunctionCatalog {
     /// The options that apply to the current statement.
     pub(crate) settings: FunctionSettings,
     pub(crate) resolver: Option<Arc<dyn FunctionResolver>>,
+    /// The functions that the current statement has looked up.
+    pub(crate) called: RefCell<BTreeSet<String>>,
     resolved: RefCell<HashMap<SignatureRequest, Result<BoundFunction>>>,
     bound: RefCell<JobFunctions>,
 }
@@ -81,6 +86,7 @@ impl FunctionCatalog {
         let is_known = qualifiers.len() <= 2 && qualifiers.iter().rev().zip(defaults).all(is_default);
         let entry = self.entries.get(&name.as_ident()?.value.to_lowercase());
         let entry = entry.filter(|entry| is_known && (!entry.is_shadowed || !qualifiers.is_empty()))?;
+        self.called.borrow_mut().insert(entry.name.clone());
         Some((&entry.name, entry.implementation.as_ref()?))
     }
 

@@ -10,9 +10,9 @@ use weir_types::graph::WindowSpec;
 use weir_types::spelling::plural;
 
 use super::context::{Context, Value};
-use super::literal::interval_ms;
 use crate::error::{invalid, start};
 use crate::relations::{Column, Role, column_index};
+use crate::syntax::interval::interval_ms;
 
 /// Returns the name and the call if a GROUP BY expression is `TUMBLE`, `HOP` or `SESSION`.
 pub(crate) fn group_function(expr: &ast::Expr) -> Option<(&'static str, &ast::Function)> {

@@ -14,7 +14,7 @@ use weir_types::Result;
 
 use super::context::{Context, GroupKey, Grouping, Value};
 use super::group_window::is_group_window;
-use super::postgres::check_comparable;
+use super::postgres::numerics::comparable;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::{Column, Role, column_index};
 
@@ -197,6 +197,6 @@ impl Context<'_> {
 pub(crate) fn groupable(value: &Value, place: Location) -> Result<()> {
     match value.data_type {
         DataType::Null => Err(unsupported(place, "grouping by NULL", "CAST it to a type.")),
-        _ => check_comparable(value.lossy_type, place),
+        _ => comparable(value.clone(), place).map(drop),
     }
 }

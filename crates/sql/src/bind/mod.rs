@@ -18,7 +18,7 @@ mod json;
 mod lag;
 mod legacy;
 pub(crate) mod lengths;
-pub(crate) mod literal;
+mod literal;
 mod named_arguments;
 pub(crate) mod navigation;
 mod operators;
@@ -44,6 +44,7 @@ use scope::Named;
 use sqlparser::ast::{self, Ident};
 use weir_functions::definition::Nulls;
 use weir_functions::{budget, registry, types};
+use weir_pg_types::arrow::contains_numeric_type;
 use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
@@ -69,7 +70,7 @@ pub(crate) fn is_subquery(expr: &ast::Expr) -> bool {
 impl<'a> Context<'a> {
     /// Binds an expression.
     pub(crate) fn bind(self, expr: &ast::Expr) -> Result<Value> {
-        match self.dialect {
+        match self.rules.dialect() {
             Dialect::Flink => self.enter(expr)?.bind_flink(expr),
             Dialect::Postgres => self.bind_postgres(expr),
         }
@@ -217,7 +218,8 @@ impl<'a> Context<'a> {
         if name.quote_style.is_none() && ["PROCTIME", "LOCALTIME"].contains(&name.value.to_uppercase().as_str()) {
             return Err(self.no_column(&name.value).with_hint(format!("Write {}().", name.value.to_uppercase())));
         }
-        self.around(|cx| cx.identifier(name)).ok_or_else(|| self.no_column(&name.value))
+        let column = self.around(|cx| cx.identifier(name));
+        column.map_or_else(|| self.whole_row(&name.value)?.ok_or_else(|| self.no_column(&name.value)), Ok)
     }
 
     /// Resolves a name in an enclosing query, as a correlated reference.
@@ -412,7 +414,12 @@ impl<'a> Context<'a> {
 
     /// Casts values to their common type.
     fn unify(self, values: Vec<Value>, what: &str) -> Result<(Vec<Value>, DataType)> {
-        let Some(common) = types::common_all(values.iter().map(|value| &value.data_type)) else {
+        let data_types = || values.iter().map(|value| &value.data_type);
+        let common = match data_types().any(contains_numeric_type) {
+            true => data_types().try_fold(DataType::Null, |common, next| postgres::common_type(&common, next)),
+            false => types::common_all(data_types()),
+        };
+        let Some(common) = common else {
             let given: Vec<DataType> = values.iter().map(|value| value.data_type.clone()).collect();
             return Err(invalid(self.at, format!("{what} has values of incompatible types: {}", types::list(&given)))
                 .with_hint("CAST them to a common type."));

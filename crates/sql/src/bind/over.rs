@@ -11,10 +11,10 @@ use weir_types::graph::{Frame, RankFunction};
 
 use super::aggregates::{Aggregate, Arguments, BindAggregate};
 use super::context::{Context, FrameAccumulator, OverCall, OverFunction, Overs, Value};
-use super::literal::interval_ms;
-use super::postgres::check_comparable;
+use super::postgres::numerics::comparable;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{OverWindow, Sort, column, internal};
+use crate::syntax::interval::interval_ms;
 
 /// The error hint that shows the supported frame syntax.
 const FRAMES: &str = "Write ROWS BETWEEN 10 PRECEDING AND 2 FOLLOWING, or RANGE BETWEEN INTERVAL '1' HOUR PRECEDING AND CURRENT \
@@ -156,7 +156,7 @@ impl<'a> Context<'a> {
             if value.data_type == DataType::Null {
                 return Err(unsupported(place, "PARTITION BY NULL", "CAST it to a type."));
             }
-            check_comparable(value.lossy_type, place)?;
+            let value = comparable(value, place)?;
             if !window.keys.contains(&value.expr) {
                 window.keys.push(value.expr);
             }
@@ -181,10 +181,10 @@ impl<'a> Context<'a> {
         let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort: direction, nulls_first }, with_fill } = sort;
         let place = start(expr.span(), self.at);
         refuse_if(with_fill.is_some(), place, "WITH FILL", "Remove it.")?;
+        let value = comparable(value.clone(), place)?;
         sortable(&value.data_type, &value.type_name(), place)?;
-        check_comparable(value.lossy_type, place)?;
         let descending = *direction == Some(ast::OrderBySort::Desc);
-        Ok(Sort { expr: value.expr.clone(), descending, nulls_first: nulls_first.unwrap_or(!descending) })
+        Ok(Sort { expr: value.expr, descending, nulls_first: nulls_first.unwrap_or(!descending) })
     }
 
     fn frame(self, frame: &ast::WindowFrame, window: &OverWindow, order_by: &[ast::OrderByExpr]) -> Result<Frame> {
@@ -247,6 +247,7 @@ impl<'a> Context<'a> {
             return Err(invalid(place, "RANGE with an offset requires exactly one ORDER BY column").with_hint(FRAMES));
         };
         let ordered = self.bind(&order.expr)?;
+        self.check_frame_offset(&ordered.data_type, distance)?;
         let ms = interval_ms(distance, place);
         let (units, count) = match &ordered.data_type {
             DataType::Timestamp(TimeUnit::Millisecond, _) => (1, ms?),

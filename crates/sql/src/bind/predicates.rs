@@ -13,6 +13,7 @@ use super::json::plain;
 use crate::advice::time_patterns;
 use crate::error::{invalid, start, unsupported};
 use crate::syntax::clauses::arguments;
+use crate::syntax::dialect::Dialect;
 
 /// The functions whose second argument is a date and time pattern.
 const TIME_PATTERN_FUNCTIONS: [&str; 6] =
@@ -20,14 +21,15 @@ const TIME_PATTERN_FUNCTIONS: [&str; 6] =
 
 /// Returns a warning about a call that Flink accepts, but whose literal pattern cannot be what its author means: a
 /// malformed regular expression, or the date and time pattern of another system.
-pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
+pub(crate) fn malformed_pattern(expr: &ast::Expr, dialect: Dialect) -> Option<String> {
     let ast::Expr::Function(call) = expr else { return None };
     let name = call.name.to_string().to_uppercase();
     let ast::Expr::Value(pattern) = *arguments(call).get(1)? else { return None };
     let ast::Value::SingleQuotedString(text) = &pattern.value else { return None };
     let line = pattern.span.start.line;
-    if TIME_PATTERN_FUNCTIONS.contains(&name.as_str()) && time_patterns::is_foreign(text) {
-        let remedy = time_patterns::remedy(text);
+    let is_of_postgres = dialect == Dialect::Postgres && ["TO_DATE", "TO_TIMESTAMP"].contains(&name.as_str());
+    if TIME_PATTERN_FUNCTIONS.contains(&name.as_str()) && !is_of_postgres && time_patterns::is_foreign(text) {
+        let remedy = time_patterns::remedy(&name, text);
         return Some(format!(
             "line {line}: {name} reads '{text}' as a Java pattern, in which its letters mean other fields. {remedy}"
         ));
@@ -35,11 +37,28 @@ pub(crate) fn malformed_pattern(expr: &ast::Expr) -> Option<String> {
     if !name.starts_with("REGEXP") {
         return None;
     }
+    if has_doubled_escapes(text) {
+        let single = text.replace(r"\\", r"\").replace('\'', "''");
+        return Some(format!(
+            "line {line}: the pattern '{text}' matches a backslash, because a string does not escape it. Write '{single}'."
+        ));
+    }
     let result = if name == "REGEXP" { "FALSE" } else { "NULL" };
     let is_malformed = !weir_functions::check_regex(text).ok()?;
     is_malformed.then(|| {
         format!("line {line}: '{text}' is not a valid regular expression, so {name} is {result} for every string")
     })
+}
+
+/// Returns whether a regular expression has classes such as `\\d` with the doubled backslashes of Java, and no single backslash.
+fn has_doubled_escapes(pattern: &str) -> bool {
+    // A word after a backslash is more likely part of a Windows path.
+    let is_class = |rest: &str| {
+        let rest = rest.strip_prefix(['d', 'D', 's', 'S', 'w', 'W']);
+        rest.is_some_and(|rest| !rest.starts_with(char::is_alphabetic))
+    };
+    let parts = pattern.split(r"\\");
+    parts.clone().all(|part| !part.contains('\\')) && parts.skip(1).any(is_class)
 }
 
 impl Context<'_> {
@@ -78,7 +97,7 @@ impl Context<'_> {
             let hint = "Rewrite the pattern without the unsupported construct.";
             (weir_functions::check_regex(text).map(drop), hint.to_owned())
         } else {
-            (weir_functions::check_time_pattern(name, text), time_patterns::remedy(text))
+            (weir_functions::check_time_pattern(name, text), time_patterns::remedy(name, text))
         };
         checked.map_err(|error| invalid(start(pattern.span, self.at), plain(&error)).with_hint(hint))
     }

@@ -33,6 +33,8 @@ const UNITS: [&str; 19] = [
     "MILLENNIUM",
 ];
 
+const VARIANT_ITEM: &str = "$variant_item";
+
 impl Context<'_> {
     /// Validates a time unit and returns its canonical name as a literal.
     pub(super) fn unit(self, text: &str) -> Result<Value> {
@@ -183,6 +185,21 @@ impl Context<'_> {
                 Some(ScalarValue::Utf8(Some(name))) => self.field(value, &name.clone()),
                 _ => Err(invalid(self.at, "a ROW field must be accessed by name").with_hint("Write row.field.")),
             },
+            // A VARIANT is stored as a string.
+            DataType::Utf8 => {
+                let index = if index.data_type == DataType::Utf8 {
+                    index
+                } else {
+                    self.call_argument(index, &DataType::Int64)?
+                };
+                // One call takes all subscripts, because an item that is a string is no longer JSON.
+                let mut arguments = match value.expr {
+                    datafusion::prelude::Expr::ScalarFunction(call) if call.func.name() == VARIANT_ITEM => call.args,
+                    document => vec![document],
+                };
+                arguments.push(index.expr);
+                Ok(Value::new(self.udf(VARIANT_ITEM, arguments)?, DataType::Utf8, true))
+            }
             other => Err(invalid(self.at, format!("{} has no elements", types::name(other)))),
         }
     }

@@ -12,6 +12,7 @@ use weir_types::{Error, Result};
 use super::schema::schema_of;
 use super::spec::{calc_spec, source_spec};
 use super::{database, scan};
+use crate::error::placed;
 use crate::lower::{EachKind, EachNode, Input, Node, NodeKind};
 use crate::relations::simplify::conjunction;
 use crate::relations::{Column, Table, column, columns_of, internal, numbered_schema};
@@ -59,7 +60,9 @@ pub(super) fn spec(each: &EachNode, output: &SchemaRef) -> Result<OperatorSpec> 
             let keys = keys.iter().map(|(column, found)| Ok((*column, memory.add(&guarded(found))?)));
             let keys = keys.collect::<Result<_>>()?;
             let primary_key = table.primary_key.iter().map(|key| memory.add(&column(*key))).collect::<Result<_>>()?;
-            let scan = memory.scan(filter, lookup_keys)?;
+            let scan = memory.scan(filter, lookup_keys.clone())?;
+            let key_names: Vec<&str> = lookup_keys.iter().map(|(_, name)| name.as_str()).collect();
+            table.kind().check_lookup(&scan.table, &key_names).map_err(|error| placed(table.location, error))?;
             Ok(OperatorSpec::LookupJoin(Box::new(LookupJoinSpec {
                 table: scan.table,
                 scanned: scan.scanned,
@@ -129,7 +132,7 @@ impl Memory {
             uid: None,
         };
         let mut nodes = [source, calc];
-        let mut scan = scan::finish(&mut nodes, 0)?;
+        let mut scan = scan::finish(&mut nodes, 0, scan::ScanExtent::Used)?;
         scan.pushdown.filter = database::filter(&self.table, &scan, nodes[1..].iter());
         scan.pushdown.lookup_keys = lookup_keys;
         let scanned = schema_of(&nodes[0].columns);

@@ -37,9 +37,9 @@ pub(super) fn filter<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item
     readers.map(of_reader).reduce(either)?.filter(|predicate| depth(predicate) <= DEPTH_MAX)
 }
 
-/// Returns the keys of a lookup join by which the database can be queried.
+/// Returns the keys of a lookup join by which the database or the service can be queried.
 pub(super) fn lookup_keys(table: &Table, keys: &[(usize, Expr)]) -> Result<Vec<(usize, String)>> {
-    if !table.kind().descriptor().queries_database {
+    if !table.kind().descriptor().queries_by_key {
         return Ok(Vec::new());
     }
     let usable = keys.iter().enumerate().filter_map(|(key, (_, expr))| {
@@ -50,9 +50,17 @@ pub(super) fn lookup_keys(table: &Table, keys: &[(usize, Expr)]) -> Result<Vec<(
                 data_type,
                 DataType::Boolean | DataType::Utf8 | DataType::Binary | DataType::Date32 | DataType::Timestamp(..)
             );
-        (has_constants && table.origins[index] == Origin::Physical).then(|| (key, name.clone()))
+        let can_be_sent = if table.is_service() { !data_type.is_nested() } else { has_constants };
+        (can_be_sent && table.origins[index] == Origin::Physical).then(|| (key, name.clone()))
     });
     let usable: Vec<_> = usable.collect();
+    if usable.is_empty() && table.is_service() {
+        let message = format!("the lookup join with table {} has no key that can be sent in a request", table.name);
+        return Err(Error::new(Code::Unsupported, message).with_hint(
+            "Compare an unmodified top-level column of the table that is not a ROW, ARRAY or MAP, and apply casts to the \
+             other side.",
+        ));
+    }
     if usable.is_empty() {
         return Err(Error::new(
             Code::Unsupported,

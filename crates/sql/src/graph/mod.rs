@@ -5,6 +5,7 @@ mod database;
 pub(crate) mod dead_letters;
 mod key_images;
 mod multisets;
+pub(crate) mod outlets;
 mod pattern;
 pub(crate) mod phases;
 mod placed;
@@ -32,7 +33,7 @@ use crate::lower::{Input, Node, NodeKind, SinkNode};
 use crate::relations::simplify::simplify;
 use crate::relations::{Column, column, column_index, columns_of, substitute};
 use placed::{is_sorted, placed_by};
-use scan::Scan;
+use scan::{Scan, ScanExtent};
 use schema::{schema_of, unique_names};
 pub(crate) use spec::over_label;
 use spec::{
@@ -40,10 +41,11 @@ use spec::{
     window_spec,
 };
 
-/// Builds the graph of a job. The `serial` operators run in one subtask.
+/// Builds the graph of a job. The `serial` operators run in one subtask. Nothing is pushed into the `shared` sources.
 pub(crate) fn build(
     mut nodes: Vec<Node>,
     serial: &BTreeSet<OperatorUid>,
+    shared: &BTreeSet<OperatorUid>,
     name: String,
     options: JobOptions,
 ) -> Result<JobGraph> {
@@ -53,9 +55,14 @@ pub(crate) fn build(
     multisets::count_in_aggregates(&mut nodes);
     let mut scans = BTreeMap::new();
     for index in 0..nodes.len() {
-        if matches!(nodes[index].kind, NodeKind::Source(_)) {
+        if !matches!(nodes[index].kind, NodeKind::Source(_)) {
+            continue;
+        }
+        if nodes[index].uid.as_ref().is_some_and(|uid| shared.contains(uid)) {
+            scans.insert(index, scan::finish(&mut nodes, index, ScanExtent::Declared)?);
+        } else {
             let retracts_by_key = key_images::suffice(&nodes, index);
-            let mut scan = Scan { retracts_by_key, ..scan::finish(&mut nodes, index)? };
+            let mut scan = Scan { retracts_by_key, ..scan::finish(&mut nodes, index, ScanExtent::Used)? };
             if let NodeKind::Source(table) = &nodes[index].kind {
                 let readers = nodes.iter().filter(|node| node.inputs.iter().any(|input| input.from == index));
                 scan.split_filter = splits::filter(table, &scan, readers.clone());
@@ -75,7 +82,7 @@ pub(crate) fn build(
         name,
         options,
         operators: Vec::new(),
-        edges: Vec::new(),
+        edges: Default::default(),
         expression_version: EXPRESSION_VERSION.to_owned(),
     };
     let mut single: BTreeSet<usize> = BTreeSet::new();
@@ -125,6 +132,9 @@ pub(crate) fn build(
                 (join_spec(join, &inputs)?, join_name(join, &inputs))
             }
             NodeKind::Correlate(each) => (correlate::spec(each, &schemas[&index])?, each.name()),
+            NodeKind::Conversion(conversion) => {
+                (OperatorSpec::Conversion(conversion.clone()), conversion.name().to_owned())
+            }
             NodeKind::Call(call) => (OperatorSpec::Call(call.clone()), spec::call_name(call, &node.columns)),
             NodeKind::Sink(SinkNode { table, ignores_update_before, .. }) => {
                 (sink_spec(table, *ignores_update_before)?, format!("Sink({})", table.name))
@@ -344,7 +354,7 @@ fn follows_keyed_node(nodes: &[Node], index: usize) -> bool {
 fn is_single(node: &NodeKind) -> bool {
     match node {
         NodeKind::TemporalFilter { is_serial: true, .. } => true,
-        NodeKind::Source(table) => table.is_read_in_order(),
+        NodeKind::Source(table) => table.is_read_in_order() || table.has_change_rows,
         node => node.keys(0).is_some_and(<[usize]>::is_empty),
     }
 }

@@ -19,7 +19,7 @@ pub(crate) fn in_two_phases(graph: &JobGraph) -> Result<JobGraph> {
         .filter_map(|operator| Some((operator.id, split(graph, operator, all.get(&operator.id)?)?)));
     let mut split: BTreeMap<OperatorId, Local> = split.collect();
     let JobGraph { name, options, operators, edges: _, expression_version } = graph.clone();
-    let mut whole = JobGraph { name, options, operators: Vec::new(), edges: Vec::new(), expression_version };
+    let mut whole = JobGraph { name, options, operators: Vec::new(), edges: Default::default(), expression_version };
     // Ids are in topological order, so inserting an operator renumbers all later ones.
     let mut ids: BTreeMap<OperatorId, OperatorId> = BTreeMap::new();
     for mut operator in operators {

@@ -34,7 +34,7 @@ pub(super) fn placed_by(nodes: &[Node], index: usize) -> Option<Vec<usize>> {
                 |side: usize| join.keys[side].iter().map(|key| place(first(side) + key)).collect::<Option<Vec<_>>>();
             sides.filter_map(placed).next()
         }
-        NodeKind::Source(_) | NodeKind::Correlate(_) | NodeKind::Sink(_) => None,
+        NodeKind::Source(_) | NodeKind::Correlate(_) | NodeKind::Conversion(_) | NodeKind::Sink(_) => None,
     }
 }
 

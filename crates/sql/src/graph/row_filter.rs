@@ -23,8 +23,10 @@ use crate::relations::{Table, column, internal, substitute};
 /// Returns the filter for the rows and strings that any of `readers` needs.
 pub(super) fn of<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &'n Node>) -> Result<RowFilter> {
     let connector = &table.connector;
-    let has_records =
-        matches!(connector.format().map(|format| format.name), Some("json" | "csv" | "avro" | "avro-confluent"));
+    let has_records = matches!(
+        connector.format().map(|format| format.name),
+        Some("json" | "csv" | "avro" | "avro-confluent" | "avro-registry" | "json-registry")
+    );
     if !has_records || !connector.brings().is_inserts() {
         return Ok(RowFilter::default());
     }

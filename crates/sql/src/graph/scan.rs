@@ -18,7 +18,7 @@ use weir_connector_kinds::row_group_filter::ColumnRange;
 use weir_types::graph::PushedFilter;
 use weir_types::{Error, Result};
 
-use crate::lower::{Node, NodeKind, source_column};
+use crate::lower::{Node, NodeKind, source_column, table_columns};
 use crate::relations::shapes::{equality, integer, path_of};
 use crate::relations::simplify::{conjunction, conjuncts, simplify};
 use crate::relations::{Column, Origin, Table, column, column_index, columns_of, internal, substitute};
@@ -49,8 +49,17 @@ pub(crate) struct Scan {
     pub(crate) watermark: Option<(usize, Expr, Option<i64>)>,
 }
 
+/// The part of a table that a scan reads.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScanExtent {
+    /// The rows, columns and fields that its consumers use.
+    Used,
+    /// All of it, so that the scan stays the same when consumers come and go.
+    Declared,
+}
+
 /// Plans the scan of source node `index` and rewrites the calcs that read it.
-pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
+pub(crate) fn finish(nodes: &mut [Node], index: usize, extent: ScanExtent) -> Result<Scan> {
     let NodeKind::Source(table) = &nodes[index].kind else {
         return Err(Error::internal("not a source"));
     };
@@ -58,7 +67,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
     let consumers: Vec<usize> =
         (0..nodes.len()).filter(|node| nodes[*node].inputs.iter().any(|input| input.from == index)).collect();
     let constant_delay = table.watermark.as_ref().map(|watermark| constant_delay_ms(&watermark.expr, watermark.column));
-    let push_down = table.kind().pushes_down(&table.connector);
+    let push_down = extent == ScanExtent::Used && table.kind().pushes_down(&table.connector);
     let filter = if push_down && constant_delay.is_none_or(|delay| delay.is_some()) {
         common_filter(nodes, &consumers, &table)
     } else {
@@ -76,6 +85,9 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
                 used.insert(column);
             })
         });
+    }
+    if extent == ScanExtent::Declared {
+        used.extend(table_columns(&table, true).iter().filter_map(column_index));
     }
     if let Some(watermark) = &table.watermark {
         used.insert(watermark.column);
@@ -102,7 +114,7 @@ pub(crate) fn finish(nodes: &mut [Node], index: usize) -> Result<Scan> {
     for (_, column, key) in scan.values() {
         key.iter().try_for_each(|key| fixtures::check_scanned_metadata(&table, column, key))?;
     }
-    let outputs = Outputs::of(nodes, &consumers, &table, &used);
+    let outputs = Outputs::of(nodes, if extent == ScanExtent::Used { &consumers } else { &[] }, &table, &used);
     for consumer in &consumers {
         if let NodeKind::Calc { predicate, exprs } = &mut nodes[*consumer].kind {
             for expr in predicate.iter_mut().chain(exprs) {

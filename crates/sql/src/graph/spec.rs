@@ -3,11 +3,12 @@
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Column as DfColumn;
 use datafusion::prelude::Expr;
-use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, PRIMARY_KEY};
+use weir_connector_kinds::formats::{DECLARED_FIELDS, JSON_STRICT, RegistryOptions};
 use weir_connector_kinds::row_group_filter;
 use weir_functions::encode_expr;
 use weir_functions::shape::Shape;
 use weir_types::connector::KEY_FIELDS;
+use weir_types::connector::settings::{SESSION_TIME_ZONE, SOURCE_KEY};
 use weir_types::graph::{
     CalcSpec, CallRound, CallSpec, GroupAggregateSpec, JoinInput, JoinSpec, OperatorSpec, OverSpec, RankSpec,
     ScalarExpr, SinkSpec, SourceSpec, WatermarkSpec, WindowAggregateSpec, WindowSpec,
@@ -65,17 +66,17 @@ pub(super) fn source_spec(table: &Table, scan: Scan, output: &SchemaRef) -> Resu
     if connector.has_change_format() {
         // A changelog format needs the key to recognise a before image that contains only the key columns.
         if connector.text(KEY_FIELDS).is_some() && !connector.is_upsert() {
-            connector.options.insert(PRIMARY_KEY.to_owned(), names.join(";"));
+            connector.set(&SOURCE_KEY, &names.join(";"));
         }
         if !names.is_empty() && !has_keys {
             connector.options.insert(KEY_FIELDS.to_owned(), names.join(";"));
         }
     } else if !connector.brings().is_inserts() && !names.is_empty() {
         // A CDC source emits an update of the key as a delete and an insert.
-        connector.options.insert(PRIMARY_KEY.to_owned(), names.join(";"));
+        connector.set(&SOURCE_KEY, &names.join(";"));
     }
-    if connector.boolean(JSON_STRICT, false)? {
-        connector.options.insert(DECLARED_FIELDS.to_owned(), formats::declared_fields(table));
+    if connector.boolean(JSON_STRICT, false)? || RegistryOptions::of(&connector).is_some() {
+        connector.set(&DECLARED_FIELDS, &formats::declared_fields(table));
     }
     if scan.retracts_by_key {
         connector.set_retracts_by_key();
@@ -245,8 +246,8 @@ pub(super) fn sink_spec(table: &Table, ignores_update_before: bool) -> Result<Op
         Origin::Physical | Origin::Computed(_) => None,
     });
     let mut connector = table.connector.clone();
-    if let Some(option) = connector.kind.descriptor().time_zone_option {
-        connector.options.insert(option.to_owned(), table.time_zone.clone());
+    if connector.kind.descriptor().needs_time_zone {
+        connector.set(&SESSION_TIME_ZONE, &table.time_zone);
     }
     Ok(OperatorSpec::Sink(SinkSpec {
         table: table.name.clone(),
@@ -254,6 +255,7 @@ pub(super) fn sink_spec(table: &Table, ignores_update_before: bool) -> Result<Op
         metadata: metadata.collect(),
         primary_key: table.primary_key.iter().filter_map(position).collect(),
         ignores_update_before,
+        lineage: table.lineage.clone(),
     }))
 }
 

@@ -25,8 +25,8 @@ use crate::relations::simplify::{can_fail, conjunction, conjuncts, simplify};
 use crate::relations::user_call::{UserCall, has_user_calls, only_if};
 use crate::relations::{Column, column, column_index, columns_of, internal, numbered_schema};
 use crate::settings::FunctionSettings;
-pub(super) use conditions::{JoinCondition, table_columns};
-pub(crate) use conditions::{source_column, watermark_columns};
+pub(super) use conditions::JoinCondition;
+pub(crate) use conditions::{source_column, table_columns, watermark_columns};
 use extraction::{ExtractedValue, Extraction};
 pub(super) use outer_joins::with_inner_calls;
 

@@ -18,7 +18,9 @@ mod volatile;
 use sqlparser::tokenizer::Location;
 use weir_types::changelog::Takes;
 use weir_types::dead_letters::ErrorMode;
-use weir_types::graph::{JobOptions, JoinKind, Output, OverMode, OverSpec, RankSpec, RowChanges, TimeBounds};
+use weir_types::graph::{
+    ChangeConversion, JobOptions, JoinKind, Output, OverMode, OverSpec, RankSpec, RowChanges, TimeBounds,
+};
 use weir_types::{Error, Result};
 
 use super::node::{EachKind, EachNode, Input, JoinNode, Node, NodeKind, SinkNode};
@@ -97,7 +99,7 @@ pub(crate) fn infer(nodes: &mut [Node], options: &JobOptions) -> Result<Vec<Stri
         let node = produce(nodes, &produced, index, keys::distinct)?;
         produced.push(node);
     }
-    let mut needed = needed_before(nodes, &produced);
+    let mut needed = needed_before(nodes, &produced, options);
     let volatile = VolatileColumns::of(nodes, &produced);
     let mut warnings = volatile.warnings(nodes, &produced);
     let mut logging_sinks = Vec::new();
@@ -141,7 +143,12 @@ pub(crate) fn infer(nodes: &mut [Node], options: &JobOptions) -> Result<Vec<Stri
                 sink.ignores_update_before = logging_sinks.contains(&index);
                 sink.volatile = volatile.entering(&node.inputs, 0);
             }
+            NodeKind::Conversion(ChangeConversion::ToRows { key }) => {
+                let stable = node.inputs.first().and_then(|input| volatile.stable_key(input.from, &produced));
+                *key = stable.unwrap_or_default().to_vec();
+            }
             NodeKind::Source(_)
+            | NodeKind::Conversion(ChangeConversion::FromRows { .. })
             | NodeKind::Calc { .. }
             | NodeKind::Window(_)
             | NodeKind::Pattern(_)
@@ -287,8 +294,9 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
     let input = merged(&node.inputs, produced, 0);
     Ok(match &node.kind {
         NodeKind::Source(table) => {
-            let changes = table.connector.brings();
-            let upsert_key = (!table.primary_key.is_empty()).then(|| table.primary_key.clone());
+            let changes = table.brings();
+            let declared = (!table.primary_key.is_empty()).then(|| table.primary_key.clone());
+            let upsert_key = table.stored.as_ref().map_or(declared, |stored| stored.key.clone());
             let origin = (!changes.is_inserts()).then_some(index);
             let in_order = table.has_rows_in_order();
             Produced { updates: changes.update_after, deletes: changes.delete, upsert_key, in_order, origin }
@@ -312,6 +320,16 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
             let position = |column: &usize| call.input_columns.iter().position(|passed| passed == column);
             let upsert_key = input.upsert_key.as_ref().and_then(|key| key.iter().map(position).collect());
             Produced { upsert_key, ..input }
+        }
+        NodeKind::Conversion(conversion) => {
+            let changes = conversion.changelog();
+            let origin = (!changes.is_inserts()).then_some(index);
+            let upsert_key = match conversion {
+                ChangeConversion::FromRows { key, .. } if !key.is_empty() => Some(key.clone()),
+                _ => None,
+            };
+            let in_order = upsert_key.is_some();
+            Produced { updates: changes.update_after, deletes: changes.delete, upsert_key, in_order, origin }
         }
         // One input row may produce several output rows.
         NodeKind::Correlate(_) => Produced { upsert_key: None, ..input },
@@ -378,7 +396,7 @@ fn produce(nodes: &[Node], produced: &[Produced], index: usize, stands_for: Stan
 /// Returns the error for a lookup join that does not support its updating input.
 pub(super) fn updating_lookup(table: &Table) -> Error {
     let what = format!("a lookup join with table {} for rows that are updated or deleted", table.name);
-    let hint = if table.kind().descriptor().queries_database {
+    let hint = if table.kind().descriptor().queries_by_key {
         "Declare the table's PRIMARY KEY and join on all of its columns, or join without FOR SYSTEM_TIME AS OF."
     } else {
         "Do the lookup before aggregating, or join the table without FOR SYSTEM_TIME AS OF."
@@ -404,13 +422,14 @@ fn refuse(nodes: &[Node], input: &Produced, sink: &SinkNode) -> Result<()> {
         "Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = \
          'upsert' on a stream), or use 'format' = 'debezium-json'.",
     );
-    let error = invalid(sink.at, message).with_hint(hint);
     let is_stream =
         |node: &Node| matches!(&node.kind, NodeKind::Source(table) if !table.kind().is_bounded(&table.connector));
-    if nodes.iter().any(is_stream) {
-        return Err(error);
+    let mut hint =
+        format!("{hint} To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)).");
+    if !nodes.iter().any(is_stream) {
+        hint += " To write only the final result, SET 'execution.runtime-mode' = 'batch'.";
     }
-    Err(error.with_hint(format!("{hint} To write only the final result, SET 'execution.runtime-mode' = 'batch'.")))
+    Err(invalid(sink.at, message).with_hint(hint))
 }
 
 /// Returns whether the upsert key consists of exactly the columns in `key`.
@@ -456,6 +475,7 @@ pub(super) fn name(nodes: &[Node], index: usize) -> String {
         NodeKind::TemporalFilter { .. } => "TemporalFilter".to_owned(),
         NodeKind::Join(join) => format!("Join(joinType=[{:?}Join])", join.kind),
         NodeKind::Correlate(each) => each.name(),
+        NodeKind::Conversion(conversion) => conversion.name().to_owned(),
         NodeKind::Call(_) => "Call".to_owned(),
         NodeKind::Sink(sink) => format!("Sink({})", sink.table.name),
     }
@@ -474,8 +494,9 @@ fn skips_failed_rows(nodes: &[Node]) -> Vec<bool> {
 }
 
 /// Returns for each node whether a downstream consumer needs update-before rows.
-fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
-    let skips_failed_rows = skips_failed_rows(nodes);
+fn needed_before(nodes: &[Node], produced: &[Produced], options: &JobOptions) -> Vec<bool> {
+    let skips_failed_rows =
+        if options.table_group.is_some() { vec![true; nodes.len()] } else { skips_failed_rows(nodes) };
     let mut needed = vec![false; nodes.len()];
     for (index, node) in nodes.iter().enumerate().rev() {
         for Input { from, output, number } in &node.inputs {
@@ -519,6 +540,7 @@ fn needed_before(nodes: &[Node], produced: &[Produced]) -> Vec<bool> {
                 | NodeKind::Pattern(_)
                 | NodeKind::TemporalFilter { .. }
                 | NodeKind::Source(_)
+                | NodeKind::Conversion(_)
                 | NodeKind::Correlate(_) => true,
             };
         }

@@ -7,6 +7,7 @@ use arrow::datatypes::DataType;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, AggregateSpec};
 use weir_types::ids::OperatorUid;
+use weir_types::materialized::COPIES_COLUMN;
 
 use super::changelog::{self, RowIdentity};
 use super::newest::{insert_before_sink, newest_row};
@@ -50,7 +51,7 @@ pub(super) fn store_rows(nodes: &mut Vec<Node>, uids: &mut Uids) -> Result<()> {
             window_end: None,
             emits_early: false,
         };
-        let copies = vec![Column::plain("$copies", DataType::Int64, false)];
+        let copies = vec![Column::plain(COPIES_COLUMN, DataType::Int64, false)];
         insert_before_sink(nodes, index, NodeKind::Group(group), uids.of_counted_rows(&table), copies);
     }
     Ok(())

@@ -4,12 +4,14 @@
 mod assigner;
 mod calls;
 pub(crate) mod changelog;
+mod conflicts;
 mod copies;
 mod correlate;
 mod dead_letters;
 mod group;
 mod join;
 mod late;
+mod linking;
 mod lowering;
 mod materialized;
 mod newest;
@@ -42,7 +44,7 @@ use crate::relations::{Column, Kind, Rel, Table, column};
 use crate::settings::Settings;
 use lowering::Piece;
 
-pub(crate) use calls::{Round, source_column, source_rounds, watermark_columns};
+pub(crate) use calls::{Round, source_column, source_rounds, table_columns, watermark_columns};
 pub(crate) use dead_letters::DeadLetterSink;
 pub(crate) use lowering::Lowering;
 pub(crate) use materialized::materialized_state_uids;
@@ -52,12 +54,15 @@ pub(crate) use state_ttls::assign_state_ttls;
 pub(crate) use uid::uid_prefix;
 
 /// The nodes of a job, with the properties that lowering has found for some of its operators.
+#[derive(Default)]
 pub(crate) struct LoweredJob {
     pub(crate) nodes: Vec<Node>,
     /// The operators that differ from an earlier one only in their filters.
     pub(crate) by_order: Vec<OperatorUid>,
     /// The operators that must run in one subtask to keep the [order of their windows](window_order).
     pub(crate) serial: BTreeSet<OperatorUid>,
+    /// The sources that the tables of a group share, and the operators that turn their upserts into changes.
+    pub(crate) shared: BTreeSet<OperatorUid>,
 }
 
 impl<'a> Lowering<'a> {
@@ -70,6 +75,12 @@ impl<'a> Lowering<'a> {
     /// Sets whether window aggregates emit their results while the windows are open.
     pub(crate) fn with_early_results(self, emits_early: bool) -> Self {
         Self { emits_early, ..self }
+    }
+
+    /// Sets the id of the only table that is lowered, if it belongs to a group.
+    pub(crate) fn with_table_id(mut self, id: Option<String>) -> Self {
+        self.uids.table_id = id;
+        self
     }
 
     /// Lowers `INSERT INTO table`. `rel` must have the table's columns.
@@ -99,7 +110,7 @@ impl<'a> Lowering<'a> {
                  option before the views that contain them.",
             ));
         }
-        prune::prune(&mut nodes);
+        prune::prune(&mut nodes, &self.uids.shared);
         if self.uids.is_batch {
             nodes = changelog::with_final_rows(nodes, &mut self.uids)?;
         } else {
@@ -108,6 +119,7 @@ impl<'a> Lowering<'a> {
             warnings.into_iter().for_each(|warning| self.catalog.remark(warning));
         }
         nodes = calls::with_call_nodes(nodes, &mut self.uids, &settings.functions)?;
+        conflicts::resolve(&mut nodes, &mut self.uids)?;
         if !as_they_come {
             newest::put_in_order(&mut nodes, &mut self.uids, self.catalog.as_written)?;
         }
@@ -121,7 +133,8 @@ impl<'a> Lowering<'a> {
             true => BTreeSet::new(),
             false => window_order::preserve(&mut nodes, &self.cumulative, &mut self.uids)?,
         };
-        Ok(LoweredJob { nodes, by_order: self.uids.by_order(), serial })
+        let shared = std::mem::take(&mut self.uids.shared);
+        Ok(LoweredJob { nodes, by_order: self.uids.by_order(), serial, shared })
     }
 
     /// Returns the state TTLs that hints set, by operator uid.
@@ -154,7 +167,7 @@ impl<'a> Lowering<'a> {
                 table.check_usable()?;
                 self.late_table_of(table)?;
                 let node = self.source(table);
-                Ok(vec![Piece { node, predicate: None, exprs: calls::table_columns(table) }])
+                Ok(vec![Piece { node, predicate: None, exprs: table_columns(table, self.uids.table_id.is_some()) }])
             }
             Kind::Calc { input, predicate, exprs } if join::is_below(input) => {
                 self.selected(input, predicate.clone(), exprs.clone())
@@ -190,6 +203,16 @@ impl<'a> Lowering<'a> {
             Kind::Over { .. } => self.over(rel),
             Kind::Pattern { .. } => self.pattern(rel),
             Kind::Correlate { input, each } => self.each(rel, input, each),
+            Kind::Conversion { input, conversion } => {
+                let pieces = self.pieces(input)?;
+                let convert = |piece| {
+                    let inputs = vec![Input::only(self.materialise(piece, &input.columns))];
+                    let kind = NodeKind::Conversion(conversion.clone());
+                    self.nodes.push(Node { kind, columns: rel.columns.clone(), inputs, uid: None });
+                    whole(self.nodes.len() - 1)
+                };
+                Ok(pieces.into_iter().map(convert).collect())
+            }
             Kind::Union(inputs) => {
                 let pieces = inputs.iter().map(|input| self.pieces(input)).collect::<Result<Vec<_>>>()?;
                 Ok(pieces.into_iter().flatten().collect())
@@ -201,7 +224,8 @@ impl<'a> Lowering<'a> {
         if let Some(node) = self.sources.get(&Arc::as_ptr(table)) {
             return *node;
         }
-        let uid = Some(self.uids.of_source(table));
+        let is_shared = self.is_shared(table);
+        let uid = Some(self.uids.of_source(table, is_shared));
         let columns = table.columns.clone();
         self.nodes.push(Node { kind: NodeKind::Source(Arc::clone(table)), columns, inputs: Vec::new(), uid });
         self.sources.insert(Arc::as_ptr(table), self.nodes.len() - 1);

@@ -7,7 +7,8 @@ use sqlparser::tokenizer::Location;
 use weir_connector_kinds::rolling_policy;
 use weir_types::connector::{KEY_FIELDS, SinkStorage};
 use weir_types::graph::{
-    AggregateSpec, CallSpec, JoinKind, Output, OverSpec, RankSpec, TimeBounds, WindowColumn, WindowSpec,
+    AggregateSpec, CallSpec, ChangeConversion, JoinKind, Output, OverSpec, RankSpec, TimeBounds, WindowColumn,
+    WindowSpec,
 };
 use weir_types::ids::OperatorUid;
 use weir_types::partition;
@@ -65,6 +66,8 @@ pub(crate) enum NodeKind {
     },
     Join(JoinNode),
     Correlate(EachNode),
+    /// A conversion of changes. Its key is inferred once the graph is complete.
+    Conversion(ChangeConversion),
     Call(CallSpec),
     Sink(SinkNode),
 }
@@ -197,6 +200,7 @@ impl NodeKind {
             NodeKind::Source(_)
             | NodeKind::Calc { .. }
             | NodeKind::Correlate(_)
+            | NodeKind::Conversion(_)
             | NodeKind::Call(_)
             | NodeKind::Sink(_) => None,
         }
@@ -238,7 +242,7 @@ impl EachNode {
         let EachKind::Lookup { table, keys, .. } = &self.what else { return false };
         let is_compared =
             |column: &usize| keys.iter().any(|(_, key)| lossless_column(key, &table.columns) == Some(*column));
-        table.kind().descriptor().queries_database
+        table.kind().descriptor().queries_by_key
             && !table.primary_key.is_empty()
             && table.primary_key.iter().all(is_compared)
     }

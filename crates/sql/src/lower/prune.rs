@@ -4,14 +4,16 @@
 use std::collections::BTreeSet;
 
 use weir_types::graph::{AggregateSpec, Frame, OverSpec, RankSpec, SortColumn};
+use weir_types::ids::OperatorUid;
 
 use super::changelog::upsert_keys;
 use super::node::{Input, Node, NodeKind};
 use super::{correlate, join, pattern};
 use crate::relations::{column, columns_of, substitute};
 
-/// Prunes all nodes, from the sinks to the sources. Upsert keys are kept, so that updates need no retractions.
-pub(super) fn prune(nodes: &mut [Node]) {
+/// Prunes all nodes, from the sinks to the sources. Upsert keys are kept, so that updates need no retractions. A
+/// `shared` node keeps its whole input for the other tables of its group.
+pub(super) fn prune(nodes: &mut [Node], shared: &BTreeSet<OperatorUid>) {
     if !nodes.iter().any(|node| is_pruned(&node.kind)) {
         return;
     }
@@ -21,7 +23,7 @@ pub(super) fn prune(nodes: &mut [Node]) {
             NodeKind::Join(_) => join::prune(nodes, index),
             NodeKind::Correlate(_) => correlate::prune(nodes, index),
             NodeKind::Pattern(_) => pattern::prune(nodes, index),
-            kind if is_pruned(kind) => prune_node(nodes, index, &upsert_keys),
+            kind if is_pruned(kind) => prune_node(nodes, index, &upsert_keys, shared),
             _ => {}
         }
     }
@@ -32,7 +34,7 @@ fn is_pruned(kind: &NodeKind) -> bool {
     matches!(kind, Rank(_) | Over(_) | Pattern(_) | Join(_) | Correlate(_))
 }
 
-fn prune_node(nodes: &mut [Node], index: usize, upsert_keys: &[Option<Vec<usize>>]) {
+fn prune_node(nodes: &mut [Node], index: usize, upsert_keys: &[Option<Vec<usize>>], shared: &BTreeSet<OperatorUid>) {
     let consumers: Vec<usize> =
         (0..nodes.len()).filter(|node| nodes[*node].inputs.iter().any(|input| input.from == index)).collect();
     let only_calcs =
@@ -56,6 +58,9 @@ fn prune_node(nodes: &mut [Node], index: usize, upsert_keys: &[Option<Vec<usize>
     let Some(&first) = inputs.first() else { return };
     let width = nodes[first].columns.len();
     let all = nodes[index].columns.len();
+    if nodes[index].uid.as_ref().is_some_and(|uid| shared.contains(uid)) {
+        used.extend(0..width);
+    }
     match &nodes[index].kind {
         NodeKind::Rank(rank) => {
             used.extend(rank.keys.iter().chain(&rank.window_end).copied());

@@ -12,12 +12,15 @@
 //! The uid of a reordered join starts with a hash of the relations that it joins. A snapshot therefore reveals its
 //! job's join order, and state is never restored into a different order, even for self-joins.
 //!
+//! In a group, each table has its own generator, which adds the table's id to every form. An input table counts as a source
+//! whose name is its id. The forms of shared sources, and of the operators that normalise their upserts, have no id.
+//!
 //! A restore may give the operator of a table the uid that it has in the snapshot, for example after the table's
 //! brokers have changed. The uids of downstream operators are derived from that alias, so they match the snapshot as
 //! well.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
@@ -29,6 +32,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Lowering, uid_text};
 use crate::relations::text::text;
 use crate::relations::{Call, Join, Kind, Origin, Ranking, Rel, Sort, Table, column_index};
+use crate::tables::upsert::normalised_records;
 
 /// The generator of operator uids. They must be assigned in order from the sources to the sinks.
 #[derive(Debug, Default)]
@@ -43,6 +47,10 @@ pub(crate) struct Uids {
     /// Whether the job runs in batch mode. Its uids then differ from those of a streaming job, whose state lacks the
     /// rows that it has already emitted.
     pub(super) is_batch: bool,
+    /// The id of the table that is lowered, if it belongs to a group.
+    pub(super) table_id: Option<String>,
+    /// See [`super::LoweredJob::shared`].
+    pub(super) shared: BTreeSet<OperatorUid>,
 }
 
 /// Whether the form of a computed column contains the forms of its operands or their hashes.
@@ -66,12 +74,13 @@ impl Lowering<'_> {
 impl Uids {
     /// Records the sink that the operators lowered next will feed.
     pub(crate) fn lead_to(&mut self, sink: &Table) {
-        self.sink.clone_from(&sink.name);
+        sink.lasting_name().clone_into(&mut self.sink);
     }
 
-    /// Assigns the uid of a source.
-    pub(crate) fn of_source(&mut self, table: &Arc<Table>) -> OperatorUid {
-        let uid = self.of_table("source", table);
+    /// Assigns the uid of a source, which `is_shared` if the tables of a group read it together.
+    pub(crate) fn of_source(&mut self, table: &Arc<Table>, is_shared: bool) -> OperatorUid {
+        let uid = if is_shared { self.of_shared_table("source", table) } else { self.of_table("source", table) };
+        self.shared.extend(is_shared.then(|| uid.clone()));
         self.tables.insert(Arc::as_ptr(table), uid.clone());
         uid
     }
@@ -83,7 +92,8 @@ impl Uids {
 
     /// Assigns the uid of the sink for dead letters.
     pub(crate) fn of_dead_letter_sink(&mut self, table: &Table) -> OperatorUid {
-        self.of_table("dead-letter-sink", table)
+        let role = "dead-letter-sink";
+        if self.table_id.is_some() { self.of_shared_table(role, table) } else { self.of_table(role, table) }
     }
 
     /// Assigns the uid of the operator that materializes rows by primary key before a sink.
@@ -117,9 +127,18 @@ impl Uids {
         self.numbered(format!("function results|{owner}|{}", functions.join(",")))
     }
 
+    /// Assigns the uid of the operator that finds the rows of a sink that have the same key as an earlier one.
+    pub(crate) fn of_conflicts(&mut self, table: &Table) -> OperatorUid {
+        self.of_table("conflicts", table)
+    }
+
     fn of_table(&mut self, role: &str, table: &Table) -> OperatorUid {
         let uid = self.numbered(table_form(role, table));
         self.aliased(uid)
+    }
+
+    fn of_shared_table(&self, role: &str, table: &Table) -> OperatorUid {
+        self.aliased(hash(&table_form(role, table)))
     }
 
     fn aliased(&self, uid: OperatorUid) -> OperatorUid {
@@ -129,6 +148,12 @@ impl Uids {
     /// Assigns the uid of an aggregate, rank, pattern or join. All upstream operators must already have theirs.
     pub(crate) fn of_aggregate(&mut self, rel: &Arc<Rel>) -> OperatorUid {
         let form = self.aggregate_form(rel);
+        if normalised_records(rel).is_some_and(|records| self.shared.contains(&self.source_uid(records))) {
+            let uid = hash(&form);
+            self.shared.insert(uid.clone());
+            self.share(rel, uid.clone());
+            return uid;
+        }
         let hint = match &rel.kind {
             Kind::Aggregate { hint, .. } | Kind::Group { hint, .. } => hint.as_deref(),
             Kind::Join(join) => join.hint.as_deref(),
@@ -162,6 +187,7 @@ impl Uids {
     fn numbered(&mut self, form: String) -> OperatorUid {
         let ordinal = self.given.entry(form.clone()).or_default();
         let form = if self.is_batch { format!("{form}|batch") } else { form };
+        let form = if let Some(id) = &self.table_id { format!("{form}|table {id}") } else { form };
         let uid = if *ordinal == 0 { hash(&form) } else { hash(&format!("{form}#{ordinal}")) };
         *ordinal += 1;
         uid
@@ -279,7 +305,7 @@ impl Uids {
             Kind::Calc { input, .. } | Kind::Correlate { input, .. } | Kind::StateTtl { input, .. } => {
                 self.window_form(input)
             }
-            Kind::Scan(_) | Kind::Union(_) | Kind::Group { .. } => String::new(),
+            Kind::Scan(_) | Kind::Union(_) | Kind::Group { .. } | Kind::Conversion { .. } => String::new(),
         }
     }
 
@@ -290,6 +316,9 @@ impl Uids {
             Kind::Scan(table) => self.source_uid(table),
             Kind::Calc { input, .. } | Kind::Window { input, .. } | Kind::StateTtl { input, .. } => {
                 self.rows_form(input)
+            }
+            Kind::Conversion { input, conversion } => {
+                format!("{}+{}", self.rows_form(input), uid_text::conversion(conversion))
             }
             Kind::Correlate { input, each } => {
                 format!("{}+{}", self.rows_form(input), each.form(&|index| self.column_form(input, index)))
@@ -339,8 +368,12 @@ impl Uids {
             Kind::StateTtl { input, .. } => form(input, index),
             Kind::Window { input, .. } if index < input.columns.len() => form(input, index),
             Kind::Window { .. } => uid_text::column_role(rel.columns[index].role).to_owned(),
-            Kind::Correlate { input, .. } if index < input.columns.len() => form(input, index),
-            Kind::Correlate { input, .. } => format!("{}[{}]", self.rows_form(rel), index - input.columns.len()),
+            Kind::Correlate { input, .. } | Kind::Conversion { input, .. } if index < input.columns.len() => {
+                form(input, index)
+            }
+            Kind::Correlate { input, .. } | Kind::Conversion { input, .. } => {
+                format!("{}[{}]", self.rows_form(rel), index - input.columns.len())
+            }
             Kind::Rank { input, .. } | Kind::Over { input, .. } if index < input.columns.len() => form(input, index),
             Kind::Aggregate { .. }
             | Kind::Group { .. }
@@ -371,7 +404,7 @@ impl Uids {
 
     fn source_uid(&self, table: &Arc<Table>) -> OperatorUid {
         let given = self.tables.get(&Arc::as_ptr(table));
-        given.cloned().unwrap_or_else(|| self.aliased(hash(&table_form("source", table))))
+        given.cloned().unwrap_or_else(|| self.of_shared_table("source", table))
     }
 
     fn aggregate_uid(&self, rel: &Rel) -> OperatorUid {
@@ -392,7 +425,7 @@ fn has_rows_of_above(rel: &Rel) -> bool {
         | Kind::Over { input, .. } => has_rows_of_above(input),
         Kind::Rank { input, ranking } => ranking.from == 1 && ranking.to.is_none() && has_rows_of_above(input),
         Kind::Union(inputs) => inputs.iter().all(|input| has_rows_of_above(input)),
-        Kind::Correlate { .. } | Kind::Pattern { .. } | Kind::Join(_) => false,
+        Kind::Correlate { .. } | Kind::Conversion { .. } | Kind::Pattern { .. } | Kind::Join(_) => false,
     }
 }
 
@@ -421,5 +454,5 @@ fn table_form(what: &str, table: &Table) -> String {
         [value] => (*value).to_owned(),
         values => uid_text::list(values),
     };
-    format!("{what}|{}|{}|{place}", table.name, table.kind())
+    format!("{what}|{}|{}|{place}", table.lasting_name(), table.kind())
 }

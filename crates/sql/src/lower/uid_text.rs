@@ -5,7 +5,7 @@
 
 use std::fmt::Display;
 
-use weir_types::graph::{AggregateFunction, Frame, JoinKind, Positional, RankFunction, SkipTo};
+use weir_types::graph::{AggregateFunction, ChangeConversion, Frame, JoinKind, Positional, RankFunction, SkipTo};
 
 use crate::relations::Role;
 
@@ -105,6 +105,13 @@ pub(super) fn quoted(value: &str) -> String {
     }
     quoted.push('"');
     quoted
+}
+
+pub(super) fn conversion(conversion: &ChangeConversion) -> &'static str {
+    match conversion {
+        ChangeConversion::ToRows { .. } => "to changelog",
+        ChangeConversion::FromRows { .. } => "from changelog",
+    }
 }
 
 #[cfg(test)]

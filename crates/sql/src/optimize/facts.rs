@@ -120,7 +120,7 @@ impl<'a> Facts<'a> {
                 // A measured size may change, so it implies no unique key.
                 let rows = rows.or_else(|| self.size(&table.name, &table.connector));
                 let rows = rows.map(|rows| rows as f64);
-                let changes = !table.connector.brings().is_inserts();
+                let changes = !table.brings().is_inserts();
                 RelStats { name: table.name.clone(), keys, filters: Vec::new(), rows, share: 1.0, changes }
             }
             Kind::Calc { input, predicate, exprs } => {
@@ -162,6 +162,10 @@ impl<'a> Facts<'a> {
                 RelStats { keys: Vec::new(), rows: None, ..RelStats::clone(&self.of(input)) }
             }
             Kind::Pattern { input, .. } => RelStats { keys: Vec::new(), rows: None, ..self.of(input).moved(|_| None) },
+            Kind::Conversion { input, conversion } => {
+                let changes = !conversion.changelog().is_inserts();
+                RelStats { keys: Vec::new(), rows: None, changes, ..self.of(input).moved(|_| None) }
+            }
             Kind::Union(inputs) => {
                 let inputs: Vec<Rc<RelStats>> = inputs.iter().map(|input| self.of(input)).collect();
                 let names: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();

@@ -60,6 +60,7 @@ impl Optimizer<'_> {
             Kind::Window { input, .. }
             | Kind::Aggregate { input, .. }
             | Kind::Group { input, .. }
+            | Kind::Conversion { input, .. }
             | Kind::Pattern { input, .. } => self.by_keys(rel, input, filters, |_| None),
         }
     }

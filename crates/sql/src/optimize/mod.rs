@@ -21,6 +21,7 @@ use weir_types::ids::OperatorUid;
 
 use crate::relations::Rel;
 use crate::tables::Catalog;
+use crate::tables::upsert::normalised_records;
 use facts::Facts;
 
 /// How the joins of a script are ordered. The order affects restores, because a join's uid depends on its inputs and
@@ -53,6 +54,8 @@ pub(crate) struct Optimizer<'a> {
     has_chosen: bool,
     /// Relations with several consumers. One consumer's filter must not affect the others.
     shared: HashSet<*const Rel>,
+    /// Whether the rows of upsert tables have further consumers, in other tables of a group.
+    shares_upserts: bool,
     /// Memoized results. Each entry keeps the original relation alive, because it is identified by address.
     done: HashMap<Offer, (Arc<Rel>, Filtered)>,
     /// The joins that keep their written order, each with an optional explanation.
@@ -82,9 +85,15 @@ impl<'a> Optimizer<'a> {
             facts: Facts::new(sizes),
             has_chosen: false,
             shared,
+            shares_upserts: false,
             done: HashMap::new(),
             staying: HashMap::new(),
         }
+    }
+
+    /// Sets whether the rows of upsert tables are shared with relations that this optimiser does not see.
+    pub(crate) fn with_shared_upserts(self, shares_upserts: bool) -> Self {
+        Self { shares_upserts, ..self }
     }
 
     /// Returns an optimised relation with the same columns and rows.
@@ -109,7 +118,9 @@ impl<'a> Optimizer<'a> {
     /// Optimises `rel` and pushes down the filters that are cheaper inside it. The caller must apply the others.
     fn offered(&mut self, rel: &Arc<Rel>, filters: &[Expr]) -> Result<Filtered> {
         budget::check();
-        if !filters.is_empty() && self.shared.contains(&Arc::as_ptr(rel)) && !joins::makes_all_pairs(rel) {
+        let is_shared =
+            self.shared.contains(&Arc::as_ptr(rel)) || (self.shares_upserts && normalised_records(rel).is_some());
+        if !filters.is_empty() && is_shared && !joins::makes_all_pairs(rel) {
             return Ok((self.offered(rel, &[])?.0, vec![false; filters.len()]));
         }
         filters.iter().for_each(budget::charge_expr);

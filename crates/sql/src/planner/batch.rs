@@ -7,9 +7,10 @@ use datafusion::prelude::Expr;
 use sqlparser::ast::Query;
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::filesystem;
+use weir_types::connector::settings::OVERWRITE;
 use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
 use weir_types::location::Location as FileLocation;
-use weir_types::output::{OVERWRITE, PUBLISHES_AT_END};
+use weir_types::output::PUBLISHES_AT_END;
 use weir_types::restart::RestartStrategy;
 use weir_types::{Code, Error, Result};
 
@@ -55,7 +56,7 @@ impl Planner<'_> {
             let what = format!("INSERT OVERWRITE with connector '{}'", table.kind());
             return Err(unsupported(at, what, "Write INSERT INTO. Only files can be overwritten."));
         }
-        Arc::make_mut(table).connector.options.insert(OVERWRITE.to_owned(), "true".to_owned());
+        Arc::make_mut(table).connector.set(&OVERWRITE, &());
         Ok(())
     }
 }
@@ -102,7 +103,7 @@ pub(super) fn check_tables(nodes: &[Node], replacements: &Replacements) -> Resul
                      'execution.runtime-mode' = 'streaming'.",
                 ));
             }
-            NodeKind::Sink(sink) if sink.table.connector.options.contains_key(OVERWRITE) => {
+            NodeKind::Sink(sink) if sink.table.connector.has(&OVERWRITE) => {
                 let mut others = nodes.iter().filter(|other| !std::ptr::eq(*other, node)).filter_map(TableUse::of_node);
                 if others.any(|other| is_within(&other.connector, &sink.table.connector)) {
                     let what =

@@ -1,27 +1,29 @@
 //! Plans the DDL statements that create, alter and drop tables, views and databases.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sqlparser::ast::{Ident, Query};
+use sqlparser::ast::{Ident, Query, SelectItem, SetExpr};
 use sqlparser::tokenizer::Location;
 use weir_connector_kinds::cdc;
 use weir_functions::budget;
 use weir_types::Result;
 use weir_types::access::Secret;
 use weir_types::connector::{MASK, Partitions};
+use weir_types::declared::Inputs;
 use weir_types::spelling::{agreeing, plural};
 
 use super::Planner;
 use super::inherited::TABLE_SECRET;
 use crate::bind::{Context, Scope, Value};
 use crate::error::invalid;
-use crate::query::{Binder, with_names};
 use crate::relations::{Column, Rel, Role, Table};
 use crate::show::{self, quoted};
 use crate::syntax::data_type::SqlType;
 use crate::syntax::masking::without_secrets;
 use crate::syntax::places::{Places, prefix};
 use crate::syntax::temporary::swap;
+use crate::syntax::view::ViewBody;
 use crate::syntax::{
     Alter, ColumnDefinition, ColumnKind, CreateTable, CreateView, Insert, alter_table, script, table_like,
 };
@@ -53,11 +55,14 @@ impl Planner<'_> {
         table_like::resolved(definition, &self.catalog.definitions)
     }
 
-    /// Infers the physical columns of a file table that declares none, unless the table is valid without them.
+    /// Infers the physical columns of a file table that declares none, unless the table is valid without them and
+    /// has no subject in a registry.
     fn with_file_columns(&self, definition: CreateTable, at: Location) -> Result<CreateTable> {
-        if !inferred::lacks_file_columns(&definition)
-            || create::create(&definition, at, self.time_zone(), &self.catalog.functions).is_ok()
-        {
+        let is_complete = || {
+            create::create(&definition, at, self.time_zone(), &self.catalog.functions).is_ok()
+                && !inferred::always_infers_columns(&definition)
+        };
+        if !inferred::lacks_file_columns(&definition) || is_complete() {
             return Ok(definition);
         }
         let definition = self.catalog.with_inferred_columns(&definition)?;
@@ -86,7 +91,10 @@ impl Planner<'_> {
             table => table?,
         };
         if let Some(error) = &table.unusable {
-            let hint = error.hint.as_ref().map(|hint| format!(". {hint}")).unwrap_or_default();
+            let repair = self.context.session.is_some().then_some("Correct the option with ALTER TABLE … SET.");
+            let sentences =
+                Vec::from_iter([error.detail.as_deref(), error.hint.as_deref(), repair].into_iter().flatten());
+            let hint = if sentences.is_empty() { String::new() } else { format!(". {}", sentences.join(" ")) };
             self.catalog
                 .remark(format!("table {} is declared, but no job can use it: {}{hint}", table.name, error.message));
         }
@@ -136,6 +144,8 @@ impl Planner<'_> {
             for_session: Secret::new(for_session),
             tables: vec![Arc::new(table.clone())],
             shown: show::definition(definition, |_, _| MASK.to_owned()),
+            database: self.catalog.places.current().to_owned(),
+            inputs: Inputs { relations: BTreeSet::new(), ..self.catalog.take_inputs() },
         };
         self.catalog.written.insert(table.name.clone(), written);
         let mut table = table;
@@ -151,7 +161,7 @@ impl Planner<'_> {
     pub(super) fn ignore_deferrable_key(&self, table: &mut Table) {
         if self.settings.keyless_tables.contains(&table.name) && !table.connector.is_upsert() {
             table.primary_key.clear();
-            table.connector.options.remove(cdc::PRIMARY_KEY);
+            table.connector.unset(&weir_types::connector::settings::SOURCE_KEY);
         }
     }
 
@@ -210,6 +220,7 @@ impl Planner<'_> {
         self.catalog.entries.retain(|table, _| !own(table));
         self.catalog.templates.retain(|table, _| !own(table));
         self.catalog.definitions.retain(|table, _| !own(table));
+        self.catalog.broken.retain(|table, _| !cascade || !own(table));
         self.hidden.entries.retain(|table, _| !own(table));
         self.hidden.definitions.retain(|table, _| !own(table));
         self.catalog.places = places.clone();
@@ -259,6 +270,7 @@ impl Planner<'_> {
             partition,
             columns,
             query,
+            on_conflict: None,
             statement_set: None,
         })?;
         self.add_write(write, None);
@@ -279,10 +291,7 @@ impl Planner<'_> {
             return Ok(());
         }
         self.catalog.hinted_in_view.take();
-        let mut rel = Binder::new(&self.catalog, self.time_zone()).within().query(&view.query, at)?;
-        if !view.columns.is_empty() {
-            rel = with_names(rel, &view.columns.iter().collect::<Vec<_>>())?;
-        }
+        let rel = self.view_rows(view, at)?;
         for (index, column) in rel.columns.iter().enumerate() {
             if rel.columns[..index].iter().any(|earlier| earlier.name == column.name) {
                 return Err(invalid(
@@ -292,13 +301,26 @@ impl Planner<'_> {
                 .with_hint("Give them distinct aliases with AS."));
             }
         }
-        let columns = rel.columns.iter().map(|column| quoted(&column.name)).collect::<Vec<_>>().join(", ");
-        let text = format!("CREATE VIEW {} ({columns}) AS {};\n", quoted(&view.name.value), view.written);
+        let names: Vec<String> = match *view.body {
+            ViewBody::QueryOnly => view.columns.iter().map(|name| quoted(&name.value)).collect(),
+            // A list names columns by their positions, which for `*` change with the input.
+            ViewBody::Flink { flink: ref query, .. } | ViewBody::Postgres(ref query)
+                if view.columns.is_empty() && has_wildcard(&query.body) =>
+            {
+                Vec::new()
+            }
+            _ => rel.columns.iter().map(|column| quoted(&column.name)).collect(),
+        };
+        let columns = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+        let clause = view.body.clause().map(|clause| format!(" {clause}")).unwrap_or_default();
+        let text = format!("CREATE VIEW {}{columns}{clause} AS {};\n", quoted(&view.name.value), view.written);
         let written = DeclarationText {
             shown: without_secrets(&text),
             for_session: Secret::new(&text),
             text: Secret::new(text),
             tables: self.catalog.hinted_in_view.take(),
+            database: self.catalog.places.current().to_owned(),
+            inputs: self.catalog.take_inputs(),
         };
         self.catalog.written.insert(view.name.value.clone(), written);
         self.catalog.entries.insert(view.name.value.clone(), Entry::View(rel));
@@ -307,6 +329,9 @@ impl Planner<'_> {
 
     pub(super) fn drop(&mut self, what: &str, name: &Ident, if_exists: bool) -> Result<()> {
         let at = name.span.start;
+        if self.drop_materialized(what, name, if_exists)? {
+            return Ok(());
+        }
         // A script's DROP affects only that script, so another job's table is no reason to reject it.
         if self.context.session.is_some() || self.freshness.contains_key(&name.value) {
             self.check_not_materialized(name, "dropped with DROP TABLE or DROP VIEW")?;
@@ -403,4 +428,17 @@ pub(super) fn as_shown_in(time_zone: &str, rel: Arc<Rel>, at: Location) -> Resul
     };
     let shown = rel.columns.iter().enumerate().map(shown).collect::<Result<Vec<_>>>()?;
     Ok(rel.project(shown))
+}
+
+/// Returns whether a `*` selects some columns of a query.
+fn has_wildcard(query: &SetExpr) -> bool {
+    match query {
+        SetExpr::Select(select) => select
+            .projection
+            .iter()
+            .any(|item| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..))),
+        SetExpr::Query(query) => has_wildcard(&query.body),
+        SetExpr::SetOperation { left, .. } => has_wildcard(left),
+        _ => false,
+    }
 }

@@ -1,63 +1,68 @@
-//! Chooses the dialect of a materialized table's definition, and binds its query.
+//! Chooses the rules of a materialized table's definition or of a plain view, and binds its query.
 //!
-//! Invariant: a table that exists with Flink's rules keeps them, although its script may call it a view. The sink of a table
-//! records if it has PostgreSQL's rules, which no table of an earlier release has.
+//! Invariant: a table keeps the [`Rules`] with which it was created, although its script may call it a view. The sink of a
+//! table records the version of PostgreSQL's rules, and has no such record under Flink's.
 
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
-use sqlparser::ast::{Expr, Ident, Query, Visitor};
+use sqlparser::ast::Query;
 use sqlparser::tokenizer::Location;
 use weir_functions::types;
-use weir_pg_types::arrow::type_of;
-use weir_sql_visit::SyntaxTree;
+use weir_pg_types::arrow::{contains_numeric_type, type_of};
 use weir_types::Result;
+use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 
 use super::Planner;
 use super::declare::as_shown_in;
+use crate::bind::postgres::numerics::FIXED_SCALE_HINT;
 use crate::bind::{Context, Scope};
-use crate::query::{Binder, with_all_rows_of_aggregates};
+use crate::error::unsupported;
+use crate::query::views::has_no_result;
+use crate::query::{Binder, with_all_rows_of_aggregates, with_names, with_rows_for_empty_inputs};
 use crate::relations::{Column, Rel};
-use crate::syntax::CreateTable;
-use crate::syntax::dialect::Dialect;
+use crate::syntax::dialect::Rules;
 use crate::syntax::materialized::CreateMaterialized;
-use crate::syntax::postgres_clauses::{self, NameFolder};
-use crate::tables::Entry;
+use crate::syntax::view::ViewBody;
+use crate::syntax::{CreateTable, CreateView};
+use crate::tables::view_queries::ViewQuery;
 
 /// The option of a sink whose table has PostgreSQL's rules.
-const POSTGRES_RULES: &str = "$postgres-rules";
+const POSTGRES_RULES: Setting<String> = Setting::text(SettingName::PostgresRules);
+
+/// The value of that option for each version of the rules.
+const VERSIONS: [(Rules, &str); 2] = [(Rules::EarlyPostgres, "true"), (Rules::Postgres, "2")];
 
 /// The length of the longest query that is bound a second time for a warning, which must not exhaust the planner's budget.
 const COMPARED_QUERY_BYTES_MAX: usize = 4096;
-
-/// The functions of Flink whose namesakes in queries give other results.
-const AMBIGUOUS_FUNCTIONS: [&str; 2] = ["array_contains", "from_unixtime"];
 
 /// The rows of a materialized table.
 pub(super) struct Contents {
     pub(super) rel: Arc<Rel>,
     /// The statement's columns and key, with their names as `rel` has them.
     pub(super) definition: CreateTable,
-    pub(super) dialect: Dialect,
+    pub(super) rules: Rules,
 }
 
-/// Returns the names of a job's materialized tables that have Flink's rules.
-pub fn flink_tables(graph: &JobGraph) -> impl Iterator<Item = String> {
+/// Returns the materialized tables of a job whose rules are not those of a new view.
+pub fn earlier_rules(graph: &JobGraph) -> impl Iterator<Item = (String, Rules)> {
     graph.operators.iter().filter_map(|operator| {
         let OperatorSpec::Sink(sink) = &operator.spec else { return None };
-        let is_flink =
-            sink.connector.kind.descriptor().is_materialized && sink.connector.text(POSTGRES_RULES).is_none();
-        is_flink.then(|| sink.table.clone())
+        let version =
+            VERSIONS.iter().find(|(_, version)| sink.connector.text_setting(&POSTGRES_RULES) == Some(*version));
+        let rules = version.map_or(Rules::Flink, |(rules, _)| *rules);
+        (sink.connector.kind.descriptor().is_materialized && rules != Rules::Postgres)
+            .then(|| (sink.table.clone(), rules))
     })
 }
 
-/// Records the dialect of a table in its sink.
-pub(super) fn record(sink: &mut ConnectorSpec, dialect: Dialect) {
-    if dialect == Dialect::Postgres {
-        sink.options.insert(POSTGRES_RULES.to_owned(), "true".to_owned());
+/// Records the rules of a table in its sink.
+pub(super) fn record(sink: &mut ConnectorSpec, rules: Rules) {
+    let version = VERSIONS.iter().find(|(known, _)| *known == rules);
+    if let Some((_, version)) = version {
+        sink.set(&POSTGRES_RULES, &(*version).to_owned());
     }
 }
 
@@ -66,26 +71,34 @@ impl Planner<'_> {
     pub(super) fn contents(&self, statement: &CreateMaterialized, at: Location) -> Result<Contents> {
         let CreateMaterialized { definition, query, .. } = statement;
         let name = &definition.name.value;
-        let exists_with_flink_rules = self.context.flink_tables.contains(name);
+        let kept_rules = self.context.earlier_rules.get(name).copied();
         let in_flink = || self.flink_contents(query.flink.as_ref().map_err(Clone::clone)?, definition, at);
         let Some(postgres_query) = &query.postgres else {
             let contents = in_flink()?;
-            if !exists_with_flink_rules {
+            if kept_rules != Some(Rules::Flink) {
                 self.warn_of_different_types(statement, &contents.rel, at);
             }
             return Ok(contents);
         };
-        if exists_with_flink_rules {
-            let kept = format!("materialized view {name} keeps Flink's rules, with which it was created");
+        let by_rules = |rules| match rules {
+            Rules::Flink => in_flink(),
+            _ => self.postgres_contents(postgres_query.as_ref().map_err(Clone::clone)?, definition, rules, at),
+        };
+        if let Some(rules) = kept_rules {
+            let which = if rules == Rules::Flink { "Flink's rules" } else { "the rules that round quotients" };
+            let kept = format!("materialized view {name} keeps {which}, with which it was created");
             self.catalog.remark(format!("{kept}; for those of its SELECT, drop it and create it again"));
-            return in_flink().map_err(|error| if error.detail.is_some() { error } else { error.with_detail(kept) });
+            return by_rules(rules)
+                .map_err(|error| if error.detail.is_some() { error } else { error.with_detail(kept) });
         }
-        let postgres_query = postgres_query.as_ref().map_err(Clone::clone);
-        postgres_query.and_then(|query| self.postgres_contents(query, definition, at)).or_else(|error| {
+        by_rules(Rules::Postgres).or_else(|error| {
             // Earlier releases accepted this statement.
             let contents = in_flink().map_err(|_| error.clone())?;
+            if !has_no_result(&error) {
+                return Err(error.with_detail("CREATE MATERIALIZED TABLE accepts the query, with Flink's rules."));
+            }
             self.catalog.remark(format!(
-                "materialized view {name} follows Flink's rules, and can differ from its SELECT: {}",
+                "materialized view {name} follows Flink's rules, because PostgreSQL's reject its query: {}",
                 error.message
             ));
             Ok(contents)
@@ -94,26 +107,60 @@ impl Planner<'_> {
 
     fn flink_contents(&self, query: &Query, definition: &CreateTable, at: Location) -> Result<Contents> {
         let rel = self.with_declared_columns(self.as_shown(self.written_query(query, at)?, at)?, definition, at)?;
-        Ok(Contents { rel, definition: definition.clone(), dialect: Dialect::Flink })
+        Ok(Contents { rel, definition: definition.clone(), rules: Rules::Flink })
     }
 
-    fn postgres_contents(&self, query: &Query, definition: &CreateTable, at: Location) -> Result<Contents> {
-        let mut folder = NameFolder { cased_names: self.cased_names(query) };
-        let query =
-            postgres_clauses::rewritten(query, &mut folder, &|name| self.catalog.functions.find(name).is_some());
-        if let Some(name) = query.find_expression(ambiguous_function) {
-            self.catalog
-                .remark(format!("{name} is Flink's function in a materialized view, but DataFusion's in a query"));
-        }
+    fn postgres_contents(
+        &self,
+        query: &Query,
+        definition: &CreateTable,
+        rules: Rules,
+        at: Location,
+    ) -> Result<Contents> {
+        let time_zone = self.settings.view_time_zone.as_deref().unwrap_or(self.time_zone());
+        let (rel, folder) = Binder::new(&self.catalog, time_zone).by_rules(rules).postgres_query(query, at)?;
         let mut definition = definition.clone();
         let CreateTable { order, primary_key, columns, .. } = &mut definition;
         let names = order.iter_mut().chain(primary_key).chain(columns.iter_mut().map(|column| &mut column.name));
         names.for_each(|name| folder.fold(name));
-        let time_zone = self.settings.view_time_zone.as_deref().unwrap_or(self.time_zone());
-        let rel = Binder::new(&self.catalog, time_zone).in_dialect(Dialect::Postgres).query(&query, at)?;
-        let rel = as_shown_in(time_zone, with_all_rows_of_aggregates(rel), at)?;
+        // A division by zero would fail the job of a script before its first row, whereas a group counts the failed row.
+        let is_exact = self.group.is_some() && rules == Rules::Postgres;
+        let rel =
+            if is_exact { with_rows_for_empty_inputs(&[rel]).remove(0) } else { with_all_rows_of_aggregates(rel) };
+        let rel = as_shown_in(time_zone, rel, at)?;
         let rel = self.with_declared_columns(self.with_types_of_tables(rel, at)?, &definition, at)?;
-        Ok(Contents { rel, definition, dialect: Dialect::Postgres })
+        let numerics = || rel.columns.iter().filter(|column| contains_numeric_type(&column.data_type));
+        if let Some(key) = definition.primary_key.iter().find(|key| numerics().any(|it| it.name == key.value)) {
+            return Err(unsupported(key.span.start, "a quotient or an average in a primary key", FIXED_SCALE_HINT));
+        }
+        Ok(Contents { rel, definition, rules })
+    }
+
+    /// Binds a plain view as jobs read it, and keeps its query for materialized views.
+    pub(super) fn view_rows(&mut self, view: &CreateView, at: Location) -> Result<Arc<Rel>> {
+        let binder = Binder::new(&self.catalog, self.time_zone()).within();
+        let mut names = view.columns.clone();
+        let (bound, resolved): (Result<_>, _) = self.catalog.view_queries.record(|| match &*view.body {
+            ViewBody::Flink { flink, postgres } => Ok((binder.query(flink, at)?, Some(postgres.clone()))),
+            ViewBody::Postgres(query) => {
+                let (rel, folder) = binder.by_rules(Rules::Postgres).postgres_query(query, at)?;
+                names.iter_mut().for_each(|name| folder.fold(name));
+                let rel = self.with_types_of_tables(with_all_rows_of_aggregates(rel), at)?;
+                Ok((rel, Some(Ok(query.clone()))))
+            }
+            ViewBody::QueryOnly => binder.query_only(&view.written, at).map(|rel| (rel, None)),
+        });
+        let (rel, query) = bound?;
+        let rel = match names.is_empty() || query.is_none() {
+            true => rel,
+            false => with_names(rel, &names.iter().collect::<Vec<_>>())?,
+        };
+        // A shared relation is that of another table or view, for which this view is only a second name.
+        if Arc::strong_count(&rel) == 1 {
+            let names = Rc::new(resolved);
+            self.catalog.view_queries.add(ViewQuery { rel: Arc::clone(&rel), query, names, bound: Default::default() });
+        }
+        Ok(rel)
     }
 
     /// Makes text of the columns that hold only NULL, and of those whose types a table cannot record.
@@ -130,28 +177,15 @@ impl Planner<'_> {
         Ok(rel.project(columns))
     }
 
-    /// Returns the names of the tables that a query mentions in any case, and those of their columns and fields.
-    fn cased_names(&self, query: &Query) -> BTreeSet<String> {
-        let mut words = LowerCaseWords::default();
-        let _never_breaks = query.walk(&mut words);
-        let mut names = BTreeSet::new();
-        for (name, entry) in self.catalog.entries.iter().chain(&self.catalog.materialized) {
-            if name.rsplit('.').next().is_some_and(|own| words.0.contains(&own.to_lowercase())) {
-                let (Entry::Table(_, rows) | Entry::View(rows)) = entry;
-                names.extend(name.split('.').map(str::to_owned));
-                rows.columns.iter().for_each(|column| add_names(&column.name, &column.data_type, &mut names));
-            }
-        }
-        names
-    }
-
     /// Warns of the columns of a new table that are of another kind than in a query. All whole numbers are one kind.
     fn warn_of_different_types(&self, statement: &CreateMaterialized, rel: &Rel, at: Location) {
-        let CreateMaterialized { definition, query, text, .. } = statement;
-        let is_short = text.query.as_ref().is_some_and(|text| text.len() <= COMPARED_QUERY_BYTES_MAX);
+        let CreateMaterialized { definition, query, written, .. } = statement;
+        let is_short = written.query.len() <= COMPARED_QUERY_BYTES_MAX;
         // Resolving a user's function for other argument types would run its code.
         let (Ok(query), true) = (&query.flink, is_short && self.catalog.functions.entries.is_empty()) else { return };
-        let Ok(view) = self.catalog.without_effects(|| self.postgres_contents(query, definition, at)) else { return };
+        // The early rules give the same types, without binding plain views again.
+        let as_view = || self.postgres_contents(query, definition, Rules::EarlyPostgres, at);
+        let Ok(view) = self.catalog.without_effects(as_view) else { return };
         for (own, in_query) in rel.columns.iter().zip(&view.rel.columns) {
             let both = [&own.data_type, &in_query.data_type];
             let [own_type, query_type] = both.map(|data_type| type_of(data_type).0);
@@ -170,30 +204,4 @@ impl Planner<'_> {
 
 fn is_whole(data_type: &DataType) -> bool {
     types::decimal_of(data_type).is_some_and(|(_, scale)| scale == 0)
-}
-
-fn ambiguous_function(expr: &Expr) -> Option<String> {
-    let Expr::Function(call) = expr else { return None };
-    Some(call.name.to_string()).filter(|name| AMBIGUOUS_FUNCTIONS.contains(&name.as_str()))
-}
-
-fn add_names(name: &str, data_type: &DataType, names: &mut BTreeSet<String>) {
-    names.insert(name.to_owned());
-    match data_type {
-        DataType::Struct(fields) => fields.iter().for_each(|field| add_names(field.name(), field.data_type(), names)),
-        DataType::List(part) | DataType::Map(part, _) => add_names(name, part.data_type(), names),
-        _ => {}
-    }
-}
-
-#[derive(Default)]
-struct LowerCaseWords(BTreeSet<String>);
-
-impl Visitor for LowerCaseWords {
-    type Break = ();
-
-    fn pre_visit_ident(&mut self, name: &Ident) -> ControlFlow<()> {
-        self.0.insert(name.value.to_lowercase());
-        ControlFlow::Continue(())
-    }
 }

@@ -48,8 +48,13 @@ impl Planner<'_> {
         };
         let result =
             if let Some(Implementation::Invalid(error)) = &implementation { Err(error.clone()) } else { Ok(()) };
-        let entry =
-            FunctionEntry { text: function.text(&files), name, implementation, is_shadowed: function.is_shadowed };
+        let entry = FunctionEntry {
+            text: function.text(&files),
+            name,
+            implementation,
+            is_shadowed: function.is_shadowed,
+            inputs: self.catalog.take_inputs(),
+        };
         self.catalog.functions.entries.insert(entry.name.to_lowercase(), entry);
         result
     }

@@ -9,7 +9,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::access::Secret;
-use weir_types::declared::{Declaration, DeclarationChange, ObjectKind, Session};
+use weir_types::declared::{Declaration, DeclarationChange, Inputs, ObjectKind, Session};
 use weir_types::{Code, Error, Result};
 
 use super::{PlanContext, Planner, TableUse};
@@ -71,7 +71,7 @@ impl<'c> Inherited<'c> {
             return all;
         }
         let mut text = script.to_lowercase();
-        if ["show", "database", "catalog"].iter().any(|word| text.contains(word)) {
+        if ["show", "database", "schema", "catalog"].iter().any(|word| text.contains(word)) {
             return all;
         }
         let mut waiting = std::mem::take(&mut all.declared);
@@ -227,8 +227,8 @@ pub(super) type DeclaredStatements = BTreeMap<(ObjectKind, String), String>;
 
 impl Planner<'_> {
     /// Adds the inherited declarations to the catalog. An invalid one is marked as broken and does not fail the script.
-    /// Failed statements are retried, because a view may depend on later ones.
-    pub(super) fn inherit(&mut self, inherited: &Inherited<'_>, statements: Vec<Statement>) {
+    /// Failed statements are retried, because a view may depend on later ones. Returns those that still fail.
+    pub(super) fn inherit(&mut self, inherited: &Inherited<'_>, statements: Vec<Statement>) -> Vec<Statement> {
         let mut waiting = statements;
         let mut errors: Vec<(String, Error)> = Vec::new();
         loop {
@@ -248,10 +248,10 @@ impl Planner<'_> {
                     failed.push(statement);
                 }
             }
-            if failed.is_empty() || failed.len() == count {
+            waiting = failed;
+            if waiting.is_empty() || waiting.len() == count {
                 break;
             }
-            waiting = failed;
         }
         for declared in &inherited.declared {
             let is_table = matches!(declared.kind, ObjectKind::Table | ObjectKind::View);
@@ -266,6 +266,7 @@ impl Planner<'_> {
         self.catalog.remarks.take();
         self.catalog.places = inherited.places();
         self.before = self.known();
+        waiting
     }
 
     /// Returns the current declarations. The result is empty outside a session.
@@ -316,7 +317,15 @@ impl Planner<'_> {
             if before == Some(&text) {
                 continue;
             }
-            let declared = Declaration { kind, name, text, database: database.clone() };
+            let mut declared = Declaration { kind, name, text, database: database.clone(), inputs: Inputs::default() };
+            if let Some(written) = self.text_of(&declared) {
+                declared.database.clone_from(&written.database);
+                declared.inputs.clone_from(&written.inputs);
+            } else if let Some(function) = self.catalog.functions.entries.get(&declared.name.to_lowercase())
+                && kind == ObjectKind::Function
+            {
+                declared.inputs.clone_from(&function.inputs);
+            }
             match temporary.iter_mut().find(|own| same_name(own, &declared)) {
                 Some(own) => *own = self.for_session(declared),
                 None if is_temporary => temporary.push(self.for_session(declared)),
@@ -327,8 +336,9 @@ impl Planner<'_> {
         (Session { settings: self.set.clone(), database, temporary }, changes)
     }
 
-    /// Removes the secrets that come from persistent declarations.
+    /// Removes the secrets that come from persistent declarations, and the inputs, which only those have.
     fn for_session(&self, declared: Declaration) -> Declaration {
+        let declared = Declaration { inputs: Inputs::default(), ..declared };
         match self.text_of(&declared) {
             Some(written) => Declaration { text: written.for_session.reveal().to_owned(), ..declared },
             None => declared,

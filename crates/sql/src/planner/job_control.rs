@@ -14,9 +14,12 @@ pub(super) fn statement(script: &[Statement], context: &PlanContext) -> Result<O
         let StatementKind::Job(statement) = kind else { continue };
         if script.len() > 1 || context.client.is_none() {
             return Err(match statement {
-                JobStatement::ShowTables | JobStatement::Table(_) => {
+                JobStatement::ShowTables | JobStatement::Index(_) | JobStatement::Table(_) => {
                     invalid(*location, "a statement about an existing materialized table cannot be part of a script")
                         .with_hint("Run the statement by itself in `weir sql`.")
+                }
+                JobStatement::Wait(_) => {
+                    invalid(*location, "WAIT FOR cannot be part of a script").with_hint("Send the statement by itself.")
                 }
                 _ => invalid(*location, "SHOW JOBS and STOP JOB cannot be part of a script")
                     .with_hint("Run the statement by itself in `weir sql`, or use `weir list` and `weir stop`."),

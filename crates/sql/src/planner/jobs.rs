@@ -3,22 +3,18 @@
 //! All INSERTs form one job, unless `table.dml-sync` is set. As in Flink, each INSERT or statement set is then a job that the next
 //! statement waits for. A job that never ends cannot be waited for, so the INSERTs after it are added to it.
 
-use std::sync::Arc;
-
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
-use weir_types::graph::{JobGraph, JobOptions, Operator};
+use weir_types::graph::{JobGraph, Operator};
 use weir_types::ids::{NAME_BYTES_MAX, check_length, truncated};
 use weir_types::spelling::plural;
 use weir_types::{Error, Result};
 
+use super::dataflow::Dataflow;
 use super::{Planner, TableUse, Write, batch, functions, warnings};
-use crate::lower::{LoweredJob, Lowering, Node, NodeKind, assign_state_ttls, changelog};
-use crate::optimize::Optimizer;
-use crate::query::with_rows_for_empty_inputs;
-use crate::relations::Rel;
+use crate::lower::{LoweredJob, Node, NodeKind};
 use crate::settings::Settings;
-use crate::tables::flink_options::{assign_idle_timeouts, longest_idle_timeout_ms};
+use crate::tables::flink_options::assign_idle_timeouts;
 use crate::{explain, graph};
 
 /// The approximate memory of the JSON object that describes one column in a plan.
@@ -126,22 +122,9 @@ impl Planner<'_> {
         let is_batch = batch::is_batch_job(writes)?;
         let stored = self.stored_in_test(writes)?;
         let writes = stored.as_deref().unwrap_or(writes);
-        let queries: Vec<Arc<Rel>> = writes.iter().map(|write| Arc::clone(&write.rel)).collect();
-        let queries = if is_batch { with_rows_for_empty_inputs(&queries) } else { queries };
-        let written: Vec<&Arc<Rel>> = queries.iter().collect();
-        let mut optimizer =
-            Optimizer::new(&self.catalog, (&self.context.joins, &self.context.sizes), !settings.keeps_order, &written);
-        let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
-        self.weighed.borrow_mut().extend(optimizer.weighed());
-        let mut lowering = Lowering::new(&self.catalog, &settings.options.local_time_zone)
-            .with_uid_aliases(&self.context.uid_aliases)
-            .with_batch_mode(is_batch)
-            .with_early_results(settings.emits_early() && !is_batch);
-        for (write, rel) in writes.iter().zip(&rels) {
-            lowering.insert(&write.table, rel, write.at)?;
-        }
-        let dead_letter_sinks = lowering.dead_letter_sinks()?;
-        let reasons = lowering.reasons();
+        let dataflow = self.group_dataflow.take().map_or_else(|| self.dataflow(writes, settings), Ok)?;
+        let Dataflow { lowered: LoweredJob { nodes, by_order, serial, shared }, options, reasons, dead_letter_sinks } =
+            dataflow;
         let tables: Vec<&str> = writes.iter().map(|write| write.table.name.as_str()).collect();
         let name = settings.name.clone().or_else(|| self.context.job_name.clone());
         let derived = match &self.replication {
@@ -151,25 +134,6 @@ impl Planner<'_> {
         };
         let name = name.unwrap_or_else(|| truncated(&derived, NAME_BYTES_MAX).to_owned());
         check_length("job name", &name, NAME_BYTES_MAX)?;
-        let mut options = JobOptions { state_ttls: lowering.state_ttls(), ..settings.options.clone() };
-        let aliases = self.context.uid_aliases.iter();
-        options.other.extend(aliases.map(|(uid, alias)| (format!("{UID_ALIAS}{uid}"), alias.clone())));
-        self.replication.iter().for_each(|replication| replication.store_in(&mut options));
-        options.set_table_rows(&self.context.sizes);
-        let LoweredJob { mut nodes, by_order, serial } = lowering.finish(settings)?;
-        self.adjust_for_materialized(&mut options, settings, writes, &nodes);
-        options.functions = self.catalog.functions.of_job(nodes.iter().flat_map(functions::called_by));
-        functions::configure_workers(&mut options, settings);
-        let read =
-            nodes.iter().filter_map(|node| if let NodeKind::Source(table) = &node.kind { Some(table) } else { None });
-        options.source_idle_timeout_ms = longest_idle_timeout_ms(read, options.source_idle_timeout_ms);
-        if is_batch {
-            batch::check_tables(&nodes, &self.catalog.replacements)?;
-            batch::adjust_options(&mut options, settings, writes);
-        }
-        for warning in changelog::infer(&mut nodes, &options)? {
-            self.catalog.remark(warning);
-        }
         let of_client = |node: &Node| match &node.kind {
             NodeKind::Sink(sink) if sink.is_client() => {
                 Some((sink.volatile.clone(), node.columns.len() - sink.table.columns.len()))
@@ -177,12 +141,12 @@ impl Planner<'_> {
             _ => None,
         };
         let (volatile_columns, identity_columns) = nodes.iter().find_map(of_client).unwrap_or_default();
-        for warning in assign_state_ttls(&mut nodes, &mut options, settings, graph::encode_over_clock)? {
-            self.catalog.remark(warning);
-        }
         let targets = dead_letter_sinks.iter().map(|sink| TableUse::of(&sink.table));
         let tables = nodes.iter().filter_map(TableUse::of_node).chain(targets).collect();
-        let mut graph = graph::build(nodes, &serial, name, options)?;
+        let mut graph = graph::build(nodes, &serial, &shared, name, options)?;
+        if self.group.is_some() {
+            graph = graph::outlets::with_outlets(&graph)?;
+        }
         assign_idle_timeouts(&mut graph, settings.options.source_idle_timeout_ms);
         functions::check_retractions(&graph)?;
         if is_batch {
@@ -213,7 +177,7 @@ impl Planner<'_> {
                 operator.uid.as_deref().unwrap_or_default()
             )
         };
-        let remarks = told_apart.map(remark).collect();
+        let remarks = told_apart.filter(|_| self.group.is_none()).map(remark).collect();
         Ok(Job { graph, reasons, tables, remarks, volatile_columns, identity_columns })
     }
 }

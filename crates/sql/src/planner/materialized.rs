@@ -1,7 +1,8 @@
 //! Plans materialized tables, and edits their definitions in the stored script of a job.
 //!
 //! `CREATE MATERIALIZED TABLE` is an INSERT into a table that keeps its rows in the job's state. Later statements of the
-//! same script read the table as a view of its query, which shares the query's operators.
+//! same script read the table as a view of its query, which shares the query's operators. In a group, they read its
+//! stored rows instead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,18 +16,20 @@ use weir_types::{Error, Result};
 
 use super::dialects::{self, Contents};
 use super::inherited::Inherited;
-use super::{PlanContext, Planner, Write};
+use super::{PlanContext, Planner, Write, writable};
 use crate::bind::cast::Assignment;
-use crate::bind::literal::interval_ms;
 use crate::bind::{Context, Scope};
-use crate::error::{invalid, unsupported};
+use crate::error::{invalid, placed, unsupported};
 use crate::lower::{Node, materialized_state_uids};
 use crate::query::unnest::is_multiset;
 use crate::query::with_names;
-use crate::relations::{Column, Rel, Role, Table, column};
+use crate::relations::{Column, Origin, Rel, Role, Table, column};
 use crate::settings::Settings;
 use crate::show::quoted;
-use crate::syntax::materialized::{CreateMaterialized, DefinitionText, TableAction, table_statement};
+use crate::syntax::definition::DefinitionChange;
+use crate::syntax::interval::interval_ms;
+use crate::syntax::materialized::{CreateMaterialized, TableAction, table_statement};
+use crate::syntax::normal_form::{is_mentioned, words};
 use crate::syntax::places::DATABASE;
 use crate::syntax::{ColumnKind, CreateTable, Statement, StatementKind, script};
 use crate::tables::fixtures::stored_rows;
@@ -44,7 +47,11 @@ pub(super) fn resolve_replacement(script: &mut [Statement], context: &PlanContex
     let CreateTable { name, replaces, .. } = &table.definition;
     if *replaces && context.client.is_some() && context.materialized_tables.iter().any(|known| known.name == name.value)
     {
-        *kind = table_statement(name.clone(), false, TableAction::Alter(table.text.clone()));
+        *kind = table_statement(
+            name.clone(),
+            false,
+            TableAction::Alter(DefinitionChange::Whole(Box::new(table.written.clone()))),
+        );
     } else {
         return;
     }
@@ -65,6 +72,10 @@ impl Planner<'_> {
     pub(super) fn check_not_materialized(&self, name: &Ident, participle: &str) -> Result<()> {
         if self.catalog.entries.contains_key(&name.value) || !self.catalog.materialized.contains_key(&name.value) {
             return Ok(());
+        }
+        if self.context.writable_tables.contains(&name.value) {
+            return Err(invalid(name.span.start, format!("writable table {} cannot be {participle} here", name.value))
+                .with_hint("Send each INSERT, UPDATE, DELETE or DROP TABLE by itself. To change columns, copy the rows to a new table."));
         }
         Err(invalid(name.span.start, format!("{} is a materialized table: it cannot be {participle}", name.value))
             .with_hint("Its query defines its rows. Use ALTER, DROP or SHOW CREATE with MATERIALIZED TABLE."))
@@ -93,10 +104,15 @@ impl Planner<'_> {
         if freshness.is_some_and(|ms| ms < FRESHNESS_MIN_MS) {
             return Err(invalid(at, format!("FRESHNESS must be at least {FRESHNESS_MIN_MS} milliseconds")));
         }
-        let Contents { rel, definition, dialect } = self.contents(statement, at)?;
+        let Contents { rel, definition, rules } = self.in_own_context(statement, at)?;
+        let rel = match &statement.start {
+            Some((point, at)) => self.starting_at(&rel, point, *at)?,
+            None => rel,
+        };
         let key = definition.primary_key.iter().map(|column| position(&rel, column));
         let mut table = sink_table(&name.value, &rel, key.collect::<Result<_>>()?, at);
-        dialects::record(&mut table.connector, dialect);
+        table.lineage = self.lineage(statement.written.id.clone());
+        dialects::record(&mut table.connector, rules);
         let rows = if table.primary_key.is_empty() { Arc::clone(&rel) } else { stored_rows(&table, Arc::clone(&rel))? };
         self.catalog.materialized.insert(name.value.clone(), Entry::View(rows));
         self.freshness.insert(name.value.clone(), freshness);
@@ -105,8 +121,62 @@ impl Planner<'_> {
         let rel = self.converted_for(&table, rel, at)?;
         let restore = self.settings.restore.clone();
         let write = Write { table, rel, at: name.span.start, is_batch: false, restore };
+        if write.table.is_in_group() {
+            let stored = self.add_to_group(&write)?;
+            self.catalog.materialized.insert(name.value.clone(), Entry::View(stored));
+        }
         self.add_write(write, statement.statement_set);
         Ok(())
+    }
+
+    /// Binds the query of a definition in its own database, and with its own settings.
+    fn in_own_context(&mut self, statement: &CreateMaterialized, at: Location) -> Result<Contents> {
+        let written = &statement.written;
+        if let Some(stream) = written.write_log() {
+            // A row whose state had expired could no longer be deleted.
+            if self.settings.options.state_ttl_ms > 0 {
+                let hint = "RESET 'table.exec.state.ttl', or name a group without it.";
+                return Err(unsupported(at, "a writable table in a job with a state TTL", hint));
+            }
+            return writable::contents(&statement.definition, stream, at);
+        }
+        if written.group.is_some() && self.group.is_none() {
+            self.catalog.remark(format!("line {}: 'group' is ignored, because a script runs as its own job", at.line));
+        }
+        if written.settings.is_empty() && written.database == self.catalog.places.current() {
+            return self.contents(statement, at);
+        }
+        let pairs = self.context.defaults.iter().chain(&self.set).chain(&self.context.overrides);
+        let settings = Settings::of(pairs.chain(&written.settings)).map_err(|error| placed(at, error))?;
+        if settings.options.local_time_zone != self.time_zone() {
+            self.check_free_of_job_time_zone(statement, at)?;
+        }
+        let places = self.catalog.places.within(&written.database);
+        if places.current() != written.database {
+            return Err(invalid(at, format!("database {} does not exist", written.database)));
+        }
+        let outer_settings = std::mem::replace(&mut self.settings, settings);
+        let outer_places = std::mem::replace(&mut self.catalog.places, places);
+        let contents = self.contents(statement, at);
+        self.settings = outer_settings;
+        self.catalog.places = outer_places;
+        contents
+    }
+
+    /// Rejects a definition with its own time zone if it may read a declaration that is evaluated in that of the job.
+    fn check_free_of_job_time_zone(&self, statement: &CreateMaterialized, at: Location) -> Result<()> {
+        let words = words(&statement.written.query);
+        let uses_time_zone = |entry: &Entry| match entry {
+            Entry::View(_) => true,
+            Entry::Table(table, _) => {
+                table.watermark.is_some() || table.origins.iter().any(|origin| *origin != Origin::Physical)
+            }
+        };
+        let mut entries = self.catalog.entries.iter().filter(|(_, entry)| uses_time_zone(entry));
+        let Some((name, _)) = entries.find(|(name, _)| is_mentioned(&words, name)) else { return Ok(()) };
+        let zone = self.time_zone();
+        Err(invalid(at, format!("{name} is evaluated in the job's time zone {zone}, but the definition has another"))
+            .with_hint(format!("SET 'table.local-time-zone' = '{zone}'.")))
     }
 
     /// Converts the columns whose types differ from those of `table`.
@@ -222,33 +292,24 @@ pub fn materialized_definition(script: &str, catalogue: Vec<Declaration>, table:
     Ok(format!("{};\n", script.get(statement.range).unwrap_or_default()))
 }
 
-/// Returns `script` with the given parts of a table's definition replaced, or without the table if there is no `change`.
-/// The names in a new query belong to `database`.
+/// Returns the script of a job that is not a group, with a table's definition changed, or without the table if there is
+/// no `change`.
 ///
 /// # Errors
-/// Those of [`materialized_definition`], and `INVALID_ARGUMENT` if the table was created in another current database.
+/// Those of [`materialized_definition`].
 pub fn alter_script(
     script: &str,
     catalogue: Vec<Declaration>,
     table: &str,
-    change: Option<(DefinitionText, &str)>,
+    change: Option<DefinitionChange>,
 ) -> Result<String> {
-    let CreateMaterialized { range, text: old, database: old_database, .. } = creation(script, catalogue, table)?;
+    let CreateMaterialized { range, written_name, current_database, mut written, .. } =
+        creation(script, catalogue, table)?;
     let before = script.get(..range.start).unwrap_or_default();
     let after = script.get(range.end..).unwrap_or_default();
-    let Some((new, database)) = change else { return Ok(format!("{before}{after}")) };
-    if new.query.is_some() && use_statement(database) != use_statement(&old_database) {
-        return Err(Error::invalid(format!("materialized table {table} was created in database {old_database}"))
-            .with_hint(format!("Run USE {old_database} first.")));
-    }
-    // A whole new definition without FRESHNESS returns to the default.
-    let freshness = if new.head.is_some() { new.freshness } else { new.freshness.or(old.freshness) };
-    let freshness = freshness.map(|interval| format!(" FRESHNESS = {interval}")).unwrap_or_default();
-    let is_view = if new.head.is_some() { new.is_view } else { old.is_view };
-    let kind = if is_view { "VIEW" } else { "TABLE" };
-    let head = new.head.or(old.head).unwrap_or_default();
-    let query = new.query.or(old.query).unwrap_or_default();
-    Ok(format!("{before}CREATE MATERIALIZED {kind} {head}{freshness} AS {query}{after}"))
+    let Some(change) = change else { return Ok(format!("{before}{after}")) };
+    written.alter(change)?;
+    Ok(format!("{before}{}{after}", written.render(&written_name, &current_database, ' ')))
 }
 
 fn creation(script: &str, catalogue: Vec<Declaration>, table: &str) -> Result<CreateMaterialized> {

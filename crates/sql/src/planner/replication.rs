@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::Schema;
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 use weir_connector_kinds::cdc;
 use weir_connector_kinds::jdbc::URL;
 use weir_connector_kinds::replication::{
-    BEHAVIOR, Discovery, EXCLUDED, PlannedTypes, ReplicatedTable, Replication, SchemaChangeBehavior, TABLE_NAME,
-    TargetConnector, TargetKind, source_dialect,
+    BEHAVIOR, Discovery, EXCLUDED, EXCLUDED_COLUMNS, EXISTING_ROWS, ExistingRows, PlannedTypes, ReplicatedTable,
+    Replication, SchemaChangeBehavior, TABLE_NAME, TargetConnector, TargetKind, endpoints, source_dialect,
 };
 use weir_types::access::Secret;
-use weir_types::graph::ConnectorSpec;
+use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, SinkSpec};
 use weir_types::{Error, Result};
 
 use super::{Planner, Write};
@@ -22,6 +23,10 @@ use crate::syntax::replicate::Replicate;
 use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
 use crate::tables::jdbc_catalog::request;
 use crate::tables::{Entry, create, upsert};
+
+/// Debezium's options for the columns, whose patterns are separated by commas.
+const DEBEZIUM_EXCLUDED_COLUMNS: &str = "debezium.column.exclude.list";
+const DEBEZIUM_INCLUDED_COLUMNS: &str = "debezium.column.include.list";
 
 /// The options of one side of the statement.
 #[derive(Clone)]
@@ -39,6 +44,17 @@ impl OptionList {
         let value = self.get(key).map(str::to_owned);
         self.options.retain(|(option, _)| option.key != key);
         value
+    }
+
+    /// Removes an option with a list of patterns, and returns one pattern that has their matches.
+    fn take_patterns(&mut self, key: &str) -> Option<String> {
+        let list = self.take(key).filter(|list| !list.trim().is_empty())?;
+        let mut depth = 0;
+        let is_separator = |character| {
+            depth += i32::from("{[(".contains(character)) - i32::from("}])".contains(character));
+            character == ',' && depth == 0
+        };
+        Some(list.split(is_separator).map(str::trim).collect::<Vec<_>>().join("|"))
     }
 
     fn set(&mut self, key: &str, value: &str) {
@@ -63,6 +79,10 @@ impl Planner<'_> {
         let mut source = OptionList { options: statement.source.clone(), at };
         let behavior = source.take(BEHAVIOR).as_deref().map(SchemaChangeBehavior::parse).transpose().map_err(here)?;
         let excluded = source.take(EXCLUDED);
+        let excluded_columns = [source.take(EXCLUDED_COLUMNS), source.take_patterns(DEBEZIUM_EXCLUDED_COLUMNS)];
+        let excluded_columns = excluded_columns.into_iter().flatten().reduce(|one, other| format!("{one}|{other}"));
+        let included_columns = source.take_patterns(DEBEZIUM_INCLUDED_COLUMNS);
+        let existing_rows = source.take(EXISTING_ROWS).as_deref().map(ExistingRows::parse).transpose().map_err(here)?;
         source.set_default(TABLE_NAME, ".*");
         let mut request = request(&source.options, at)?;
         let connector = request.connector.clone();
@@ -80,9 +100,15 @@ impl Planner<'_> {
         }
 
         let schemas = connector.text(schema_option).unwrap_or("public").to_owned();
-        let discovery =
-            Discovery { schemas, tables: connector.required(TABLE_NAME)?.to_owned(), excluded, target: kind };
-        discovery.filter().map(drop).map_err(here)?;
+        let discovery = Discovery {
+            schemas,
+            tables: connector.required(TABLE_NAME)?.to_owned(),
+            excluded,
+            excluded_columns,
+            included_columns,
+            target: kind,
+        };
+        discovery.filter().and(discovery.column_filter()).map(drop).map_err(here)?;
         request.connector = discovery.request(request.connector);
         let found = self.catalog.requested_schema(request, at)?;
         found.warnings.iter().for_each(|warning| self.catalog.remark(warning.clone()));
@@ -100,6 +126,9 @@ impl Planner<'_> {
             target_keys: Vec::new(),
             tables: found.tables.clone(),
             retired: Vec::new(),
+            existing_rows: existing_rows.unwrap_or_default(),
+            prefilled: Vec::new(),
+            parked: Vec::new(),
         };
         replication.check_names(dialect).map_err(here)?;
         for table in &found.tables {
@@ -107,7 +136,7 @@ impl Planner<'_> {
                 source.set(key, &value);
             }
             target.set(kind.name_option(), &replication.target_of(table)?);
-            let write = self.copy(table, [&source, &target], kind)?;
+            let write = self.copy(&replication, table, [&source, &target])?;
             self.writes.push(write);
         }
         replication.target_keys = common_keys(&self.writes[0].table.connector);
@@ -139,14 +168,14 @@ impl Planner<'_> {
         Ok(target)
     }
 
-    fn copy(&self, table: &ReplicatedTable, [source, target]: [&OptionList; 2], kind: TargetKind) -> Result<Write> {
+    fn copy(&self, plan: &Replication, table: &ReplicatedTable, [source, target]: [&OptionList; 2]) -> Result<Write> {
         let at = source.at;
         let name = table.qualified_name();
         let sink = Arc::new(self.declared_table(&format!("{name} (target)"), table, target)?);
         let mut scan = self.declared_table(&name, table, source)?;
-        PlannedTypes::store(table, &mut scan.connector);
+        PlannedTypes::store(plan, table, &mut scan.connector);
         // A topic cannot be read back, so a resync finds its old rows in state.
-        let keeps_rows = kind == TargetKind::Topics;
+        let keeps_rows = plan.discovery.target == TargetKind::Topics;
         if keeps_rows || self.settings.upsert_tables.contains(&name) {
             cdc::prefer_upserts(&mut scan.connector);
         }
@@ -192,31 +221,56 @@ fn not_alone(at: Location) -> Error {
         .with_hint("Run the other statement as a job of its own.")
 }
 
-/// Returns a statement that has the options of a running replication, whose source and target are given.
+/// Returns a script that has the options of a running replication, and declares its tables for dead letters.
 ///
 /// # Errors
 /// `UNSUPPORTED` if the source is no CDC table.
-pub fn replication_statement(
-    replication: &Replication,
-    (source, target): (&ConnectorSpec, &ConnectorSpec),
-) -> Result<Secret> {
-    let list = |table: &ConnectorSpec, keys: &[String], own: &[(&str, Option<&str>)]| {
-        let common =
-            keys.iter().filter(|key| own.iter().all(|(own, _)| own != key)).map(|key| (key.as_str(), table.text(key)));
-        let options = common.chain(own.iter().copied()).chain([("connector", Some(table.kind.as_str()))]);
-        let literal = |text: &str| format!("'{}'", text.replace('\'', "''"));
-        options
-            .filter_map(|(key, value)| Some(format!("{} = {}", literal(key), literal(value?))))
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    let Discovery { schemas, tables, excluded, target: kind } = &replication.discovery;
+pub fn replication_statement(replication: &Replication, graph: &JobGraph) -> Result<Secret> {
+    let (source, target) = endpoints(graph)?;
+    let mut declarations = String::new();
+    for operator in graph.dead_letter_operators().into_iter().filter_map(|id| graph.operator(id)) {
+        if let OperatorSpec::Sink(sink) = &operator.spec {
+            declarations += &declaration(sink, &operator.schema);
+        }
+    }
+    let Discovery { schemas, tables, excluded, target: kind, .. } = &replication.discovery;
     let patterns = [
         (source_dialect(source)?.1, Some(schemas.as_str())),
         (TABLE_NAME, Some(tables)),
         (EXCLUDED, excluded.as_deref()),
+        (EXISTING_ROWS, Some(replication.existing_rows.as_str())),
     ];
-    let source = list(source, &replication.source_keys, &patterns);
-    let target = list(target, &replication.target_keys, &[(kind.name_option(), Some(&replication.target_pattern))]);
-    Ok(Secret::new(format!("REPLICATE DATABASE ({source}) INTO ({target})")))
+    let source = option_list(source, &replication.source_keys, &patterns);
+    let target =
+        option_list(target, &replication.target_keys, &[(kind.name_option(), Some(&replication.target_pattern))]);
+    Ok(Secret::new(format!("{declarations}REPLICATE DATABASE ({source}) INTO ({target})")))
+}
+
+fn declaration(sink: &SinkSpec, schema: &Schema) -> String {
+    let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
+    let mut elements = Vec::new();
+    for (index, field) in schema.fields().iter().enumerate() {
+        let metadata = sink.metadata.get(&index).map(|key| format!(" METADATA FROM {}", literal(key)));
+        let data_type = weir_functions::types::name(field.data_type());
+        elements.push(format!("{} {data_type}{}", quoted(field.name()), metadata.unwrap_or_default()));
+    }
+    let key = sink.primary_key.iter().map(|column| quoted(schema.field(*column).name()));
+    elements.extend(
+        key.reduce(|key, part| format!("{key}, {part}")).map(|key| format!("PRIMARY KEY ({key}) NOT ENFORCED")),
+    );
+    let options = option_list(&sink.connector, &common_keys(&sink.connector), &[]);
+    format!("CREATE TABLE IF NOT EXISTS {} ({}) WITH ({options});", quoted(&sink.table), elements.join(", "))
+}
+
+/// Lists the options `keys` of a table, of which `own` replaces some.
+fn option_list(table: &ConnectorSpec, keys: &[String], own: &[(&str, Option<&str>)]) -> String {
+    let common =
+        keys.iter().filter(|key| own.iter().all(|(own, _)| own != key)).map(|key| (key.as_str(), table.text(key)));
+    let options = common.chain(own.iter().copied()).chain([("connector", Some(table.kind.as_str()))]);
+    let option = |(key, value): (&str, Option<&str>)| Some(format!("{} = {}", literal(key), literal(value?)));
+    options.filter_map(option).collect::<Vec<_>>().join(", ")
+}
+
+fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
 }

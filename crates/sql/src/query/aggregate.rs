@@ -18,6 +18,7 @@ use weir_types::graph::{AggregateFunction, WindowSpec};
 
 use super::binder::{Binder, Source};
 use super::group_names::written_out;
+use super::numeric_keys::grouped_by_value;
 use super::order::Selection;
 use super::over::with_calls;
 use super::percentiles::Percentiles;
@@ -118,7 +119,7 @@ impl Binder<'_> {
         }
         let behind = Behind { having, overs: overs.calls.take(), scalars: scalars.found() };
         let mut grouping = if windowed { grouping.within_windows() } else { grouping };
-        if self.dialect == Dialect::Postgres {
+        if self.rules.dialect() == Dialect::Postgres {
             grouping.add_dependent_columns(&source.rel, behind.columns_with(&bound)?, at);
         }
         grouping.keys.iter().try_for_each(|key| groupable(&key.value, key.place))?;
@@ -206,7 +207,8 @@ impl Binder<'_> {
         let overs = overs.into_iter().map(|call| call.over(over)).collect::<Result<Vec<_>>>()?;
         let scalars = scalars.into_iter().map(|scalar| scalar.over(over)).collect::<Result<Vec<_>>>()?;
         let names = items.iter().map(Item::name).zip(values.iter().map(|value| &value.expr));
-        let aggregate = percentiles.append_to(self.closing(named_calls(aggregate, keys.len(), names)))?;
+        let aggregate = grouped_by_value(named_calls(aggregate, keys.len(), names), |rel| self.closing(rel))?;
+        let aggregate = percentiles.append_to(aggregate)?;
         let (mut input, scalars) = with_scalars(aggregate, scalars)?;
         let mut filter = predicate.map(|predicate| scalars.resolve(&predicate));
         if !scalars.is_empty() {
@@ -306,7 +308,7 @@ fn keeps_windows(rel: &Rel) -> bool {
         Kind::Calc { input, .. } | Kind::StateTtl { input, .. } => keeps_windows(input),
         Kind::Window { zone: Some(_), .. } => true,
         Kind::Window { input, window, time, .. } => {
-            let changes = |table: &Arc<crate::relations::Table>| !table.connector.brings().is_inserts();
+            let changes = |table: &Arc<crate::relations::Table>| !table.brings().is_inserts();
             let may_change = is_replaced(input) || is_restored(input, *time) || tables(input).iter().any(changes);
             !matches!(window, WindowSpec::Session { .. }) && may_change
         }
@@ -368,18 +370,16 @@ pub(crate) fn distinct(input: Arc<Rel>, hint: Option<String>, place: Location) -
     }
     let columns = input.columns.iter().map(|found| Column { role: Role::Plain, ..found.clone() }).collect();
     let keys = (0..input.columns.len()).map(column).collect();
-    Ok(Arc::new(Rel {
-        kind: Kind::Group {
-            input,
-            keys,
-            sets: Vec::new(),
-            calls: Vec::new(),
-            hint,
-            window_end: None,
-            on_empty: OnEmpty::NoRow,
-        },
-        columns,
-    }))
+    let kind = Kind::Group {
+        input,
+        keys,
+        sets: Vec::new(),
+        calls: Vec::new(),
+        hint,
+        window_end: None,
+        on_empty: OnEmpty::NoRow,
+    };
+    grouped_by_value(Rel { kind, columns }, Arc::new)
 }
 
 fn aggregate_rel(

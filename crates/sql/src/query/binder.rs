@@ -19,7 +19,7 @@ use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::outer::OuterRow;
 use crate::relations::{Column, Kind, Rel, column};
-use crate::syntax::dialect::Dialect;
+use crate::syntax::dialect::{Dialect, Rules};
 use crate::tables::{Catalog, Entry, inferred};
 
 /// Binds queries against the catalog.
@@ -33,7 +33,7 @@ pub(crate) struct Binder<'a> {
     pub(crate) nested: bool,
     /// The scopes of the enclosing queries.
     outer: Option<Rc<Outer>>,
-    pub(super) dialect: Dialect,
+    pub(super) rules: Rules,
 }
 
 /// A bound FROM clause, with the columns of all its relations.
@@ -62,11 +62,11 @@ impl Source {
 
 impl<'a> Binder<'a> {
     pub(crate) fn new(catalog: &'a Catalog, time_zone: &'a str) -> Self {
-        Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false, outer: None, dialect: Dialect::Flink }
+        Self { catalog, time_zone, ctes: BTreeMap::new(), nested: false, outer: None, rules: Rules::Flink }
     }
 
-    pub(crate) fn in_dialect(self, dialect: Dialect) -> Self {
-        Self { dialect, ..self }
+    pub(crate) fn by_rules(self, rules: Rules) -> Self {
+        Self { rules, ..self }
     }
 
     /// Returns a binder for a nested query, such as a subquery or a view.
@@ -91,15 +91,12 @@ impl<'a> Binder<'a> {
 
     /// Returns the context for an expression that cannot refer to enclosing queries.
     pub(super) fn uncorrelated_context<'c>(&'c self, scope: Scope<'c>, at: Location) -> Context<'c> {
-        Context {
-            dialect: self.dialect,
-            ..Context::new(scope, at, self.time_zone).with_functions(&self.catalog.functions)
-        }
+        Context { rules: self.rules, ..Context::new(scope, at, self.time_zone).with_functions(&self.catalog.functions) }
     }
 
     /// Returns the type of a column of `UNION` or `VALUES`.
     pub(super) fn common_type(&self, left: &DataType, right: &DataType) -> Option<DataType> {
-        match self.dialect {
+        match self.rules.dialect() {
             Dialect::Flink => types::common(left, right),
             Dialect::Postgres => postgres::common_type(left, right),
         }
@@ -115,12 +112,22 @@ impl<'a> Binder<'a> {
         }
         let ident = self.catalog.places.table(names, at)?;
         let at = start(ident.span, at);
-        match self.catalog.find(&ident)? {
+        self.as_read(self.declared(&ident, names, at)?, &ident.value, at)
+    }
+
+    /// Returns the rows of the table, view or file that has the qualified name `ident`, which is written as `names`.
+    fn declared(&self, ident: &Ident, names: &[Ident], at: Location) -> Result<Arc<Rel>> {
+        match self.catalog.find(ident)? {
             Some(Entry::View(rel)) => self.catalog.depths.borrow_mut().check(&rel).map(|()| rel),
             Some(Entry::Table(table, rows)) => {
                 if !table.kind().descriptor().source {
-                    return Err(invalid(at, format!("table {} cannot be read", table.name))
-                        .with_detail(format!("Connector '{}' is a sink only.", table.kind())));
+                    let error = invalid(at, format!("table {} cannot be read", table.name));
+                    return Err(match table.kind().descriptor().lookup {
+                        true => error
+                            .with_detail(format!("Connector '{}' supports only lookup joins.", table.kind()))
+                            .with_hint(super::lookup::EXAMPLE),
+                        false => error.with_detail(format!("Connector '{}' is a sink only.", table.kind())),
+                    });
                 }
                 if let Some((_, rows)) = self.catalog.replacements.source(&table)? {
                     return Ok(rows);

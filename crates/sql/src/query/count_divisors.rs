@@ -209,7 +209,7 @@ fn rewrite_kind(kind: &mut Kind, inputs: &[Rewritten], width: usize) -> Vec<Depe
                 }
             }
         }
-        Kind::Scan(_) | Kind::Aggregate { .. } | Kind::Pattern { .. } => dependencies.clear(),
+        Kind::Scan(_) | Kind::Aggregate { .. } | Kind::Pattern { .. } | Kind::Conversion { .. } => dependencies.clear(),
         Kind::Window { .. } | Kind::Rank { .. } | Kind::StateTtl { .. } | Kind::Correlate { .. } => {}
     }
     dependencies

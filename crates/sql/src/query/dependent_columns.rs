@@ -52,6 +52,10 @@ fn determines(rel: &Rel, known: &[usize], wanted: usize) -> bool {
         }
         Kind::Join(join) => in_input(&join.left, 0) || in_input(&join.right, join.left.columns.len()),
         Kind::StateTtl { input, .. } | Kind::Correlate { input, .. } | Kind::Over { input, .. } => in_input(input, 0),
-        Kind::Window { .. } | Kind::Aggregate { .. } | Kind::Pattern { .. } | Kind::Union(_) => false,
+        Kind::Window { .. }
+        | Kind::Aggregate { .. }
+        | Kind::Pattern { .. }
+        | Kind::Conversion { .. }
+        | Kind::Union(_) => false,
     }
 }

@@ -41,7 +41,8 @@ impl Binder<'_> {
     }
 }
 
-/// Returns the queries of a batch job, in which every aggregate without keys has a row even if its input is empty.
+/// Returns queries in which every aggregate without keys has a row even if its input is empty. A division by its
+/// count can then fail, as it does in a query.
 pub(crate) fn with_rows_for_empty_inputs(queries: &[Arc<Rel>]) -> Vec<Arc<Rel>> {
     let mut marking = Marking { skipped: None, done: HashMap::new() };
     queries.iter().map(|query| marking.of(query)).collect()

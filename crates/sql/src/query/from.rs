@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, ObjectName, Spanned, TableFactor, TableWithJoins};
 use sqlparser::tokenizer::Location;
+use weir_pg_types::arrow::type_of;
 use weir_types::Result;
 use weir_types::graph::JoinKind;
 
@@ -14,9 +16,11 @@ use super::lookup::is_each;
 use super::subquery::has_subquery;
 use super::unnest::unnested;
 use crate::bind::postgres::check_comparable;
+use crate::bind::postgres::numerics::matchable;
 use crate::bind::{Context, Relation, Scope, Value};
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::{Column, Kind, Rel, column};
+use crate::syntax::dialect::Rules;
 
 impl Binder<'_> {
     /// Binds `FROM a, b JOIN c ON …`.
@@ -133,9 +137,10 @@ impl Binder<'_> {
             let of = |source: &Source| Context::new(source.scope(), at, self.time_zone).column_named(&name);
             let one = of(&left)?;
             let other = width + of(&right)?;
-            let cx = Context::new(Scope::nameless(&columns), at, self.time_zone);
+            let cx = self.context(Scope::nameless(&columns), at);
             check_comparable(columns[one].lossy_type.or(columns[other].lossy_type), at)?;
-            on.push(cx.equal(value(one), value(other))?.expr);
+            let [left_key, right_key] = matchable([value(one), value(other)], at)?;
+            on.push(cx.equal(left_key, right_key)?.expr);
             merged.push((name, one, other, at));
         }
         let mut source = combine(left, right, on)?;
@@ -147,11 +152,19 @@ impl Binder<'_> {
         let mut added: Vec<(Expr, Column)> = Vec::new();
         for (name, one, other, at) in merged {
             hides.extend([one, other]);
+            let [left_type, right_type] = [one, other].map(|index| type_of(&columns[index].data_type).0);
+            // PostgreSQL gives the merged column the common type. Among integers and among strings, that changes no result.
+            let are_both =
+                |test: fn(&DataType) -> bool| [one, other].iter().all(|index| test(&columns[*index].data_type));
+            let is_converted = self.rules == Rules::Postgres
+                && left_type != right_type
+                && !are_both(DataType::is_integer)
+                && !are_both(DataType::is_string);
             standing.push(match kind {
-                JoinKind::Full => {
+                _ if kind == JoinKind::Full || is_converted => {
                     let columns = &source.rel.columns;
                     let value = |index: usize| Value::new(column(index), columns[index].data_type.clone(), true);
-                    let cx = Context::new(Scope::nameless(columns), at, self.time_zone);
+                    let cx = self.context(Scope::nameless(columns), at);
                     let either = cx.coalesce(vec![value(one), value(other)])?;
                     let lossy_type = columns[one].lossy_type.or(columns[other].lossy_type);
                     added.push((

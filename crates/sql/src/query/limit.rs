@@ -47,7 +47,7 @@ impl SortedRel {
     pub(crate) fn with_final_rows(self, at: Location) -> Result<Self> {
         let Kind::Rank { input, ranking } = &self.rel.kind else { return Ok(self) };
         let is_limit = ranking.keys.is_empty() && ranking.function == RankFunction::RowNumber && ranking.to.is_some();
-        let is_stream = !input.is_bounded() && input.scans_only(|table| table.connector.brings().is_inserts());
+        let is_stream = !input.is_bounded() && input.scans_only(|table| table.brings().is_inserts());
         if !is_limit || !is_stream || !leads_in_time(&ranking.order, input) {
             return Ok(self);
         }

@@ -24,7 +24,8 @@ use crate::relations::{
 };
 use crate::tables::Entry;
 
-const EXAMPLE: &str = "Write JOIN t FOR SYSTEM_TIME AS OF s.proctime ON s.key = t.key, with proctime AS PROCTIME().";
+pub(super) const EXAMPLE: &str =
+    "Write JOIN t FOR SYSTEM_TIME AS OF s.proctime ON s.key = t.key, with proctime AS PROCTIME().";
 
 /// Returns whether a relation in FROM is evaluated per input row: UNNEST, a lateral function or a table AS OF a time.
 pub(crate) fn is_each(factor: &TableFactor) -> bool {
@@ -113,7 +114,7 @@ impl Binder<'_> {
         let scope = Scope { columns: &all, relations: &relations };
         let place = start(condition.span(), at);
         let bound = self.uncorrelated_context(scope, place).condition(condition)?.expr;
-        let Parts { mut keys, filter, rest, of_row } = Parts::of(&bound, width);
+        let Parts { mut keys, filter, rest, of_row } = Parts::of(&bound, width, table.is_service());
         if keys.is_empty() {
             return Err(invalid(place, "a lookup join needs an equality with a column of the table").with_hint(EXAMPLE));
         }
@@ -178,6 +179,11 @@ impl Binder<'_> {
         let ident = self.catalog.places.table(&names, at)?;
         let table = match self.catalog.find(&ident)? {
             Some(Entry::Table(table, _)) => table,
+            Some(Entry::View(rows)) if matches!(&rows.kind, Kind::Scan(table) if table.stored.is_some()) => {
+                let what = format!("a lookup join with materialized table {} of the same group", ident.value);
+                let hint = "Join without FOR SYSTEM_TIME AS OF, or create this table WITH ('group' = 'another').";
+                return Err(unsupported(at, what, hint));
+            }
             Some(Entry::View(_)) => {
                 let what = format!("FOR SYSTEM_TIME AS OF on the view {}", ident.value);
                 return Err(unsupported(at, what, "Use a table instead."));
@@ -191,8 +197,10 @@ impl Binder<'_> {
                 None => return Err(self.no_table(&ident.value, at)),
             },
         };
-        // Fail if the table cannot be read.
-        self.named(&names, at)?;
+        if !table.is_service() {
+            // Fail if the table cannot be read.
+            self.named(&names, at)?;
+        }
         if !table.kind().descriptor().lookup {
             let what = format!("a lookup join with a table of connector '{}'", table.kind());
             let able = weir_connector_kinds::nameable().filter(|kind| kind.descriptor().lookup);
@@ -222,8 +230,9 @@ struct Parts {
 }
 
 impl Parts {
-    /// Splits `condition`, in which the table's columns start at index `width`.
-    fn of(condition: &Expr, width: usize) -> Self {
+    /// Splits `condition`, in which the table's columns start at index `width`. With `has_constant_keys`, an equality
+    /// between a column of the table and a constant is a key too, because a service may need it in the request.
+    fn of(condition: &Expr, width: usize, has_constant_keys: bool) -> Self {
         let side = |expr: &Expr| {
             let mut row = false;
             let mut table = false;
@@ -237,12 +246,17 @@ impl Parts {
         let mut rest = Vec::new();
         for conjunct in conjuncts(condition) {
             if let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = &conjunct {
-                match (side(left), side(right)) {
-                    ((true, false), (false, true)) => {
+                let is_key = |value: &Expr, found: &Expr| match (side(value), side(found)) {
+                    ((true, false), (false, true)) => true,
+                    ((false, false), (false, true)) => has_constant_keys,
+                    _ => false,
+                };
+                match (is_key(left, right), is_key(right, left)) {
+                    (true, _) => {
                         keys.push((left.as_ref().clone(), over_table(right)));
                         continue;
                     }
-                    ((false, true), (true, false)) => {
+                    (_, true) => {
                         keys.push((right.as_ref().clone(), over_table(left)));
                         continue;
                     }

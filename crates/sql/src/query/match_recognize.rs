@@ -17,7 +17,6 @@ use weir_functions::shape::ExprType;
 use weir_types::{Error, Result};
 
 use super::binder::{Binder, Source, aliased};
-use crate::bind::literal::interval_ms;
 use crate::bind::navigation::Navigation;
 use crate::bind::{Context, Relation, Scope, Value};
 use crate::error::{invalid, start, unsupported};
@@ -26,6 +25,7 @@ use crate::relations::pattern::{Pattern, Variable};
 use crate::relations::simplify::{can_fail, conjunction, conjuncts};
 use crate::relations::user_call::has_user_calls;
 use crate::relations::{Column, Kind, Rel, Role, Sort, column, column_index, internal, numbered_schema, substitute};
+use crate::syntax::interval::interval_ms;
 use crate::syntax::match_recognize::{ROWS, WITHIN};
 use readings::Readings;
 

@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod binder;
+mod changelogs;
 mod compared;
 mod count_divisors;
 mod dependent_columns;
@@ -18,6 +19,7 @@ mod lateral;
 mod limit;
 mod lookup;
 mod match_recognize;
+mod numeric_keys;
 mod on;
 mod order;
 mod over;
@@ -28,8 +30,10 @@ mod scalar;
 pub(crate) mod sets;
 mod subquery;
 pub(crate) mod unnest;
+pub(crate) mod unseen_deletes;
 pub(crate) mod values;
 mod versions;
+pub(crate) mod views;
 mod window_function;
 
 use std::sync::Arc;
@@ -133,7 +137,7 @@ impl<'a> Binder<'a> {
         if rel.columns.iter().zip(columns).all(|(from, to)| from.data_type == to.data_type) {
             return Ok(rel);
         }
-        let cx = Context::new(Scope::nameless(&rel.columns), at, self.time_zone);
+        let cx = self.uncorrelated_context(Scope::nameless(&rel.columns), at);
         let exprs = rel
             .columns
             .iter()

@@ -60,7 +60,7 @@ impl<'e> Selection<'e> {
             // To PostgreSQL, a name within a sort expression is a column of the input.
             let is_expression = !matches!(sort.expr, ast::Expr::Identifier(_) | ast::Expr::Value(_));
             let by = match results.sort_result(sort) {
-                _ if is_expression && cx.dialect == Dialect::Postgres => self.add(cx, sort, &mut values)?,
+                _ if is_expression && cx.rules.dialect() == Dialect::Postgres => self.add(cx, sort, &mut values)?,
                 Err(_) if number(&sort.expr).is_none() => self.add(cx, sort, &mut values)?,
                 by => by?,
             };
@@ -78,7 +78,6 @@ impl<'e> Selection<'e> {
     /// Binds a sort key that is not a named result column, adding a hidden item if necessary.
     fn add(&mut self, cx: Context<'_>, sort: &ast::OrderByExpr, values: &mut Vec<Value>) -> Result<Sort> {
         let value = Context { scalars: None, ..cx }.bind(&self.written_out(cx, &sort.expr)?)?;
-        let by = cx.sort_by(&value, sort)?;
         let known = values.iter().position(|known| known.expr == value.expr);
         let index = known.unwrap_or(values.len());
         if known.is_none() {
@@ -92,9 +91,9 @@ impl<'e> Selection<'e> {
             }
             self.items.push(Item::unnamed(value.clone(), at));
             self.order.hidden += 1;
-            values.push(value);
+            values.push(value.clone());
         }
-        Ok(Sort { expr: column(index), ..by })
+        cx.sort_by(&Value { expr: column(index), ..value }, sort)
     }
 
     /// Expands the SELECT aliases in `expr`, as Flink does. An expression that is itself in the SELECT list is
@@ -107,7 +106,7 @@ impl<'e> Selection<'e> {
         let mut ambiguous = None;
         written.rewrite_expressions(|part| {
             let ast::Expr::Identifier(name) = &*part else { return };
-            if cx.dialect == Dialect::Postgres && cx.column_named(&name.value).is_ok() {
+            if cx.rules.dialect() == Dialect::Postgres && cx.column_named(&name.value).is_ok() {
                 return;
             }
             let mut named = self.items.iter().filter(|item| item.name() == Some(name.value.as_str()));

@@ -20,7 +20,7 @@ use super::keyed::Rows;
 use super::scalar::Scalars;
 use super::subquery::Asks;
 use crate::bind::aggregates::result_type;
-use crate::bind::postgres::check_matchable;
+use crate::bind::postgres::numerics::matchable;
 use crate::bind::{Context, Value};
 use crate::relations::decorrelate::Correlated;
 use crate::relations::join::filtered;
@@ -53,9 +53,8 @@ impl Scalars<'_> {
         let wanted = asks.wanted(Context { overs: None, ..cx }, rel.columns.len())?;
         let schema = numbered_schema(&rel.columns)?;
         let pair = |(index, (wanted, found)): (usize, (Value, &Column))| {
+            let [wanted, found] = matchable([wanted, Value::of_column(index, found)], cx.at)?;
             let nullable = wanted.nullable;
-            let found = Value::of_column(index, found);
-            check_matchable([&wanted, &found], cx.at)?;
             let Expr::BinaryExpr(compared) = cx.compared(wanted, asks.op, found.clone())?.expr else {
                 return Err(Error::internal("expected a comparison operator"));
             };

@@ -17,9 +17,11 @@ use weir_types::spelling::plural;
 
 use super::aggregate::distinct;
 use super::binder::Binder;
+use super::numeric_keys::grouped_by_value;
 use crate::bind::Value;
 use crate::bind::grouping::groupable;
 use crate::bind::postgres::common_lossy_type;
+use crate::bind::postgres::numerics::comparable;
 use crate::error::{invalid, start, unsupported};
 use crate::relations::join::join;
 use crate::relations::{Call, Column, Correlate, Kind, OnEmpty, Rel, Role, column, internal};
@@ -36,6 +38,7 @@ fn branches(rel: &Rel, counted: usize) -> usize {
         Kind::Calc { input, .. }
         | Kind::StateTtl { input, .. }
         | Kind::Correlate { input, .. }
+        | Kind::Conversion { input, .. }
         | Kind::Window { input, .. } => branches(input, counted),
         // Each of these is one operator, regardless of its inputs.
         Kind::Scan(_)
@@ -153,9 +156,10 @@ fn filtered(kind: JoinKind, left: Arc<Rel>, right: Arc<Rel>, at: Location) -> Re
     let equal = |index: usize| {
         let nullable = left.columns[index].nullable && right.columns[index].nullable;
         let op = if nullable { Operator::IsNotDistinctFrom } else { Operator::Eq };
-        Expr::BinaryExpr(BinaryExpr::new(Box::new(column(index)), op, Box::new(column(width + index))))
+        let side = |position| comparable(Value::of_column(position, &left.columns[index]), at).map(|side| side.expr);
+        Ok(Expr::BinaryExpr(BinaryExpr::new(Box::new(side(index)?), op, Box::new(side(width + index)?))))
     };
-    let on = (0..width).map(equal).collect();
+    let on = (0..width).map(equal).collect::<Result<_>>()?;
     // An equal row may arrive at any time, so the join must not be time-bounded.
     distinct(join(kind, left.timeless(), right.timeless(), on, None)?, None, at)
 }
@@ -192,7 +196,7 @@ fn repeated(
     let keys = (0..width).map(column).collect();
     let kind =
         Kind::Group { input, keys, sets: Vec::new(), calls, hint: None, window_end: None, on_empty: OnEmpty::NoRow };
-    let counted = Arc::new(Rel { kind, columns: with(counts.to_vec()) });
+    let counted = grouped_by_value(Rel { kind, columns: with(counts.to_vec()) }, Arc::new)?;
     let array = weir_functions::registry().function("$copies").map_err(internal)?;
     let array = array.call(vec![copies([column(width), column(width + 1)])?]);
     let found = [Column::plain("$copy", DataType::Boolean, true), Column::plain("$place", DataType::Int32, false)];

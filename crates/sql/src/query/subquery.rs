@@ -17,7 +17,7 @@ use super::empty_aggregate::Needed;
 use super::hints::{StateTtls, has_join_order, uid_hint};
 use super::projection::{looks_around, refuse_exotic};
 use super::scalar::is_null_without_rows;
-use crate::bind::postgres::check_matchable;
+use crate::bind::postgres::numerics::matchable;
 use crate::bind::{Context, Relation, Scope, Value, is_subquery};
 use crate::error::{invalid, start};
 use crate::relations::decorrelate::Correlated;
@@ -107,7 +107,7 @@ impl Binder<'_> {
         let kind = if asks.negated { JoinKind::Anti } else { JoinKind::Semi };
         let cx = self.context(source.scope(), at);
         for (wanted, found) in asks.wanted(cx, values.len())?.into_iter().zip(values) {
-            check_matchable([&wanted, &found], at)?;
+            let [wanted, found] = matchable([wanted, found], at)?;
             let equal = cx.compared(wanted, asks.op, found)?;
             // An unknown comparison excludes the row for both IN and NOT IN, so the anti join treats it as a match.
             on.push(if asks.negated && equal.nullable { equal.expr.is_not_false() } else { equal.expr });

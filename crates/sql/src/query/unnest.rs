@@ -8,6 +8,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, Spanned, TableAlias, Ta
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
 use weir_types::Result;
+use weir_types::materialized::is_numeric_type;
 use weir_types::spelling::plural;
 
 use super::binder::{Binder, Source};
@@ -129,6 +130,7 @@ pub(crate) fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
         Kind::Window { input, .. }
         | Kind::Rank { input, .. }
         | Kind::Over { input, .. }
+        | Kind::Conversion { input, .. }
         | Kind::Correlate { input, .. } => index < input.columns.len() && is_multiset(input, expr),
         Kind::Join(join) => match index.checked_sub(join.left.columns.len()) {
             Some(index) => is_multiset(&join.right, &column(index)),
@@ -144,7 +146,7 @@ pub(crate) fn is_multiset(rel: &Rel, expr: &Expr) -> bool {
 fn elements(data_type: &DataType) -> Option<Vec<Column>> {
     match data_type {
         DataType::List(element) => Some(match element.data_type() {
-            DataType::Struct(fields) => {
+            DataType::Struct(fields) if !is_numeric_type(element.data_type()) => {
                 let nullable = |field: &arrow::datatypes::FieldRef| element.is_nullable() || field.is_nullable();
                 fields
                     .iter()

@@ -30,10 +30,14 @@ impl Catalog {
                 watermark: None,
                 primary_key: Vec::new(),
                 connector: weir_connector_kinds::single_row(),
+                has_change_rows: false,
+                on_conflict: Default::default(),
                 late_rows_table: None,
                 watermark_limits: Default::default(),
                 time_zone: "UTC".to_owned(),
                 unusable: None,
+                lineage: Default::default(),
+                stored: None,
                 option_sources: Default::default(),
             })
         });
@@ -85,7 +89,7 @@ impl Binder<'_> {
             let cast = std::mem::take(values).into_iter().map(|value| cx.cast(value, &common));
             *values = cast.collect::<Result<_>>()?;
             let nullable = values.iter().any(|value| value.nullable);
-            let name = match self.dialect {
+            let name = match self.rules.dialect() {
                 Dialect::Flink => format!("EXPR${index}"),
                 Dialect::Postgres => format!("column{}", index + 1),
             };

@@ -13,12 +13,12 @@ use super::binder::Binder;
 use crate::advice::equivalents;
 use crate::bind::Context;
 use crate::bind::group_window::{check_time, multiple, positive, without_gaps};
-use crate::bind::literal::interval_ms;
 use crate::error::{invalid, refuse_if, start, unsupported};
 use crate::relations::deduplicated::timed;
 use crate::relations::{Column, Kind, Rel, Role, column_index, former_time};
 use crate::syntax::clauses;
 use crate::syntax::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
+use crate::syntax::interval::interval_ms;
 
 /// The window functions, each with its parameter names in order.
 const FUNCTIONS: [(&str, &[&str]); 4] = [
@@ -63,6 +63,9 @@ impl Binder<'_> {
             return Err(unsupported(at, "TABLE(…) of anything but a window function", example("")));
         };
         let name = function.name.to_string().to_uppercase();
+        if let Some(rel) = self.changelog_function(&name, function, at)? {
+            return Ok(rel);
+        }
         let Some((name, order)) = FUNCTIONS.into_iter().find(|(known, _)| *known == name) else {
             let hint = equivalents::for_table_function(&name, &clauses::arguments(function));
             return Err(unsupported(at, format!("the table function {name}"), hint));
@@ -90,23 +93,7 @@ impl Binder<'_> {
         at: Location,
     ) -> Result<(Arc<Rel>, Option<Vec<usize>>)> {
         let missing = || invalid(at, "the window function has no table argument").with_hint(example(name));
-        let table = |value: &ast::Expr| match value {
-            ast::Expr::CompoundIdentifier(names) => self.named(names, at),
-            ast::Expr::Subquery(query) => self.within().query(query, at),
-            _ => Err(missing()),
-        };
-        let (rel, columns) = match data.ok_or_else(missing)? {
-            ast::Expr::Prefixed { prefix, value } if prefix.value == TABLE_PREFIX => (table(value)?, &[][..]),
-            ast::Expr::Prefixed { prefix, value } if prefix.value == PARTITIONED_PREFIX => match value.as_ref() {
-                ast::Expr::Tuple(parts) if !parts.is_empty() => (table(&parts[0])?, &parts[1..]),
-                _ => return Err(missing()),
-            },
-            ast::Expr::Subquery(query) => (self.within().query(query, at)?, &[][..]),
-            other => {
-                return Err(invalid(start(other.span(), at), format!("expected a table, found {other}"))
-                    .with_hint("Write TABLE before the table's name."));
-            }
-        };
+        let (rel, columns) = self.table_argument(data.ok_or_else(missing)?, at)?;
         if name != "SESSION" {
             let place = columns.first().map_or(at, |column| start(column.span(), at));
             refuse_if(
@@ -117,6 +104,34 @@ impl Binder<'_> {
             )?;
             return Ok((rel, None));
         }
+        let partition = self.partition_columns(&rel, columns, at)?;
+        Ok((rel, Some(partition)))
+    }
+
+    /// Binds `TABLE t [PARTITION BY …]` or a subquery. Returns the relation and the expressions after `PARTITION BY`.
+    pub(super) fn table_argument<'e>(&self, data: &'e ast::Expr, at: Location) -> Result<(Arc<Rel>, &'e [ast::Expr])> {
+        let missing = || invalid(at, "the table argument names no table").with_hint("Write TABLE t, or a subquery.");
+        let table = |value: &ast::Expr| match value {
+            ast::Expr::CompoundIdentifier(names) => self.named(names, at),
+            ast::Expr::Subquery(query) => self.within().query(query, at),
+            _ => Err(missing()),
+        };
+        Ok(match data {
+            ast::Expr::Prefixed { prefix, value } if prefix.value == TABLE_PREFIX => (table(value)?, &[][..]),
+            ast::Expr::Prefixed { prefix, value } if prefix.value == PARTITIONED_PREFIX => match value.as_ref() {
+                ast::Expr::Tuple(parts) if !parts.is_empty() => (table(&parts[0])?, &parts[1..]),
+                _ => return Err(missing()),
+            },
+            ast::Expr::Subquery(query) => (self.within().query(query, at)?, &[][..]),
+            other => {
+                return Err(invalid(start(other.span(), at), format!("expected a table, found {other}"))
+                    .with_hint("Write TABLE before the table's name."));
+            }
+        })
+    }
+
+    /// Returns the indexes of the `columns` after `PARTITION BY`.
+    pub(super) fn partition_columns(&self, rel: &Rel, columns: &[ast::Expr], at: Location) -> Result<Vec<usize>> {
         let scope = crate::bind::Scope::nameless(&rel.columns);
         let partition = columns.iter().map(|column| {
             let place = start(column.span(), at);
@@ -124,8 +139,7 @@ impl Binder<'_> {
             let no_column = || invalid(place, "PARTITION BY takes columns").with_hint("Compute it in a subquery.");
             column_index(&value.expr).ok_or_else(no_column)
         });
-        let partition = partition.collect::<Result<_>>()?;
-        Ok((rel, Some(partition)))
+        partition.collect()
     }
 
     /// Binds the TIMECOL argument. Returns the input, in which that column is a time attribute, and its index.

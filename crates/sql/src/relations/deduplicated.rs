@@ -92,6 +92,7 @@ impl Replacing<'_> {
             | Kind::Aggregate { .. }
             | Kind::Group { .. }
             | Kind::Over { .. }
+            | Kind::Conversion { .. }
             | Kind::Pattern { .. } => None,
         }
     }

@@ -22,4 +22,4 @@ pub(crate) use column::{Column, Role, column, column_index, columns_of, internal
 pub(crate) use rel::{
     Call, Correlate, Join, Key, Kind, Lookup, OnEmpty, OverWindow, Placement, Ranking, Rel, Sort, tables,
 };
-pub(crate) use table::{Origin, Table, Watermark};
+pub(crate) use table::{Origin, StoredTable, Table, Watermark};

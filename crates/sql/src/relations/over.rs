@@ -82,7 +82,7 @@ pub(crate) fn keeps_accumulator(window: &OverWindow, input: &Rel, can_retract: b
 pub(crate) fn is_append_only(rel: &Rel) -> bool {
     budget::check();
     match &rel.kind {
-        Kind::Scan(table) => table.connector.brings().is_inserts(),
+        Kind::Scan(table) => table.brings().is_inserts(),
         Kind::Calc { input, .. }
         | Kind::Window { input, .. }
         | Kind::StateTtl { input, .. }
@@ -103,6 +103,7 @@ pub(crate) fn is_append_only(rel: &Rel) -> bool {
             bounds => bounds.is_some() && is_append_only(&join.left) && is_append_only(&join.right),
         },
         Kind::Aggregate { .. } | Kind::Pattern { .. } => true,
+        Kind::Conversion { conversion, .. } => conversion.changelog().is_inserts(),
         Kind::Group { .. } => false,
     }
 }

@@ -6,7 +6,7 @@ use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
 use weir_functions::budget;
-use weir_types::graph::{AggregateFunction, Frame, JoinKind, RankFunction, TimeBounds, WindowSpec};
+use weir_types::graph::{AggregateFunction, ChangeConversion, Frame, JoinKind, RankFunction, TimeBounds, WindowSpec};
 
 use super::column::{Column, column_index};
 use super::pattern::Pattern;
@@ -113,6 +113,8 @@ pub(crate) enum Kind {
     StateTtl { input: Arc<Rel>, ttl_ms: u64, at: Location },
     /// A lookup join or UNNEST. Columns: those of the input, then those of the matched row or element.
     Correlate { input: Arc<Rel>, each: Correlate },
+    /// Converts between changes and rows that describe them. No filter or projection passes it.
+    Conversion { input: Arc<Rel>, conversion: ChangeConversion },
     /// The UNION ALL of the inputs.
     Union(Vec<Arc<Rel>>),
     /// A join. Columns: those of the left input, then those of the right input, except in semi and anti joins.
@@ -132,6 +134,7 @@ impl Rel {
             | Kind::Over { .. }
             | Kind::Pattern { .. }
             | Kind::StateTtl { .. }
+            | Kind::Conversion { .. }
             | Kind::Union(_)
             | Kind::Join(_) => 0,
         }
@@ -234,6 +237,7 @@ pub(crate) fn tables(rel: &Rel) -> Vec<Arc<Table>> {
         Kind::Calc { input, .. }
         | Kind::Window { input, .. }
         | Kind::Correlate { input, .. }
+        | Kind::Conversion { input, .. }
         | Kind::StateTtl { input, .. } => tables(input),
         Kind::Aggregate { .. }
         | Kind::Group { .. }

@@ -5,6 +5,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::logical_expr::{BinaryExpr, Case, Operator, lit};
 use datafusion::prelude::Expr;
 use weir_functions::budget;
+pub(crate) use weir_functions::failure::can_fail;
 use weir_functions::shape::is_large;
 use weir_types::Result;
 
@@ -159,33 +160,4 @@ pub(crate) fn encoded_depth(expr: &Expr) -> usize {
     });
     debug_assert!(visited.is_ok(), "the closure never fails");
     deepest + own
-}
-
-/// Returns whether evaluating the expression can fail for some input.
-pub(crate) fn can_fail(expr: &Expr) -> bool {
-    let mut found = false;
-    let visited = expr.apply(|node| {
-        found |= match node {
-            Expr::BinaryExpr(binary) => {
-                let constant = matches!(&*binary.right, Expr::Literal(value, _) if !value.is_null());
-                // Division by a constant other than zero cannot fail; zero would have failed when it was folded.
-                matches!(binary.op, Operator::Divide | Operator::Modulo) && !constant
-            }
-            Expr::ScalarFunction(call) => call_can_fail(call.func.name(), &call.args),
-            _ => false,
-        };
-        Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
-    });
-    found || visited.is_err()
-}
-
-fn call_can_fail(name: &str, args: &[Expr]) -> bool {
-    fn constant(arg: &Expr) -> Option<&ScalarValue> {
-        if let Expr::Literal(value, _) = arg { Some(value) } else { None }
-    }
-    match weir_functions::registry().lookup(name) {
-        Some(definition) => definition.can_fail(&args.iter().map(constant).collect::<Vec<_>>()),
-        // Field access and COALESCE are not in the registry. They fail only if an argument does.
-        None => !["$field", "coalesce"].contains(&name),
-    }
 }

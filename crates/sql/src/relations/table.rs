@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::Location;
+use weir_types::changelog::Changelog;
 use weir_types::connector::{ConnectorKind, KEY_FIELDS};
 use weir_types::event_time::WatermarkLimits;
 use weir_types::graph::ConnectorSpec;
+use weir_types::ids::OperatorUid;
+use weir_types::materialized::TableLineage;
 use weir_types::{Error, Result, partition};
 
 use super::column::Column;
+use crate::syntax::ConflictAction;
 
 /// Where the values of a table's column come from.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,15 +54,46 @@ pub(crate) struct Table {
     pub(crate) connector: ConnectorSpec,
     /// See [`crate::TableUse::option_sources`].
     pub(crate) option_sources: BTreeMap<String, String>,
+    /// Whether `FROM_CHANGELOG` reads these files. The changes of a row can be in any of them, so one subtask reads all.
+    pub(crate) has_change_rows: bool,
+    /// The clause of the INSERT that writes the table.
+    pub(crate) on_conflict: ConflictAction,
     pub(crate) late_rows_table: Option<String>,
     pub(crate) watermark_limits: WatermarkLimits,
     /// The session time zone at the table's declaration, used to convert metadata instants to TIMESTAMP.
     pub(crate) time_zone: String,
     /// The reason why no job can read or write the table, if any. As in Flink, declaring such a table is not an error.
     pub(crate) unusable: Option<Error>,
+    /// The id and the inputs of a materialized table that the script creates. It has an id if the job is a group.
+    pub(crate) lineage: TableLineage,
+    /// Set if the table stands for the stored rows of an earlier table of the same group.
+    pub(crate) stored: Option<StoredTable>,
+}
+
+/// The facts that the readers of a table in a group know about it, apart from its columns.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct StoredTable {
+    /// The operator that stores the rows.
+    pub(crate) store: OperatorUid,
+    pub(crate) changes: Changelog,
+    /// The columns that identify a row. A table with an empty key has at most one row.
+    pub(crate) key: Option<Vec<usize>>,
+    /// The longest idle timeout of the sources from which the rows derive.
+    pub(crate) idle_timeout_ms: u64,
 }
 
 impl Table {
+    /// Rejects `ON CONFLICT` for a table that does not replace rows by their key.
+    pub(crate) fn check_has_conflicts(&self, at: Location) -> Result<()> {
+        let connector = &self.connector;
+        if !self.primary_key.is_empty() && connector.takes() != weir_types::changelog::Takes::Inserts {
+            return Ok(());
+        }
+        let message =
+            format!("ON CONFLICT needs a table with a PRIMARY KEY that accepts upserts, and {} is none", self.name);
+        Err(crate::error::invalid(at, message).with_hint("Remove ON CONFLICT, or write to such a table."))
+    }
+
     /// Returns the implicit sink table of a query without INSERT INTO.
     pub(crate) fn of_results(columns: &[Column], location: Location) -> Self {
         Self {
@@ -69,10 +104,14 @@ impl Table {
             watermark: None,
             primary_key: Vec::new(),
             connector: weir_connector_kinds::results(None),
+            has_change_rows: false,
+            on_conflict: Default::default(),
             late_rows_table: None,
             watermark_limits: Default::default(),
             time_zone: "UTC".to_owned(),
             unusable: None,
+            lineage: TableLineage::default(),
+            stored: None,
             option_sources: Default::default(),
         }
     }
@@ -80,6 +119,27 @@ impl Table {
     /// Returns the table's connector kind.
     pub(crate) fn kind(&self) -> ConnectorKind {
         self.connector.kind
+    }
+
+    /// Returns the kinds of changes that a scan of the table produces.
+    pub(crate) fn brings(&self) -> Changelog {
+        self.stored.as_ref().map_or_else(|| self.connector.brings(), |stored| stored.changes)
+    }
+
+    /// Returns the name on which uids depend. For a table of a group, this is its id, so that it can be renamed.
+    pub(crate) fn lasting_name(&self) -> &str {
+        self.lineage.id.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Returns whether this is a materialized table of the script's group.
+    pub(crate) fn is_in_group(&self) -> bool {
+        self.is_materialized() && self.lineage.id.is_some()
+    }
+
+    /// Returns whether the table can only be queried by key, and has no rows to scan.
+    pub(crate) fn is_service(&self) -> bool {
+        let descriptor = self.kind().descriptor();
+        descriptor.queries_by_key && !descriptor.source
     }
 
     /// Fails if no job can read or write the table.

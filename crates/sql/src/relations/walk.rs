@@ -1,17 +1,21 @@
 //! Uniform access to the inputs and expressions of any relation, and helpers that build relations.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::prelude::Expr;
 use weir_functions::budget;
+use weir_types::Result;
 use weir_types::graph::{AggregateFunction, WindowSpec};
 
 use super::column::{Column, Role, column};
 use super::rel::{Call, Correlate, Kind, OnEmpty, Rel};
 use super::simplify::conjunction;
 use super::table::Table;
+
+/// Returns another scan with the given columns for a table, or `None` to keep its scan.
+pub(crate) type ScanReplacement<'a> = dyn FnMut(&Table, &[Column]) -> Result<Option<Arc<Rel>>> + 'a;
 
 impl Rel {
     /// Returns the direct inputs of this relation.
@@ -27,6 +31,7 @@ impl Rel {
             | Kind::Over { input, .. }
             | Kind::Pattern { input, .. }
             | Kind::StateTtl { input, .. }
+            | Kind::Conversion { input, .. }
             | Kind::Correlate { input, .. } => vec![input],
             Kind::Union(inputs) => inputs.iter().collect(),
             Kind::Join(join) => vec![&join.left, &join.right],
@@ -58,6 +63,30 @@ impl Rel {
         false
     }
 
+    /// Returns this relation with the scans that `replace` returns for some of its tables.
+    pub(crate) fn with_scans(self: &Arc<Self>, replace: &mut ScanReplacement<'_>) -> Result<Arc<Rel>> {
+        self.replace_scans(replace, &mut HashMap::new())
+    }
+
+    fn replace_scans(
+        self: &Arc<Self>,
+        replace: &mut ScanReplacement<'_>,
+        known: &mut HashMap<*const Rel, Arc<Rel>>,
+    ) -> Result<Arc<Rel>> {
+        if let Some(replaced) = known.get(&Arc::as_ptr(self)) {
+            return Ok(Arc::clone(replaced));
+        }
+        let replaced = match &self.kind {
+            Kind::Scan(table) => replace(table, &self.columns)?.unwrap_or_else(|| Arc::clone(self)),
+            _ => {
+                let inputs = self.inputs().into_iter().map(|input| input.replace_scans(replace, known));
+                self.over(inputs.collect::<Result<_>>()?)
+            }
+        };
+        known.insert(Arc::as_ptr(self), Arc::clone(&replaced));
+        Ok(replaced)
+    }
+
     /// Returns whether every table that this relation scans is bounded.
     pub(crate) fn is_bounded(&self) -> bool {
         self.scans_only(|table| table.kind().is_bounded(&table.connector))
@@ -80,6 +109,7 @@ impl Rel {
             | Kind::Over { input, .. }
             | Kind::Pattern { input, .. }
             | Kind::StateTtl { input, .. }
+            | Kind::Conversion { input, .. }
             | Kind::Correlate { input, .. } => vec![input],
             Kind::Union(inputs) => inputs.iter_mut().collect(),
             Kind::Join(join) => vec![&mut join.left, &mut join.right],
@@ -111,6 +141,7 @@ impl Rel {
             | Kind::Window { .. }
             | Kind::Pattern { .. }
             | Kind::StateTtl { .. }
+            | Kind::Conversion { .. }
             | Kind::Union(_) => Vec::new(),
         }
     }

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
-use super::reader::Reader;
+use super::reader::{Reader, is_word};
 use super::statement::{Alter, Change, ColumnDefinition, ColumnKind, ColumnPosition, CreateTable};
 use crate::error::invalid;
 
@@ -23,6 +23,7 @@ impl Reader<'_> {
             return Ok(Change::Rename(self.table_name()?));
         }
         if self.word("RENAME") {
+            self.skip_column_word(2);
             let from = self.identifier()?;
             self.expect_word("TO")?;
             return Ok(Change::RenameColumn(from, self.identifier()?));
@@ -46,6 +47,7 @@ impl Reader<'_> {
         if !modify && !self.word("ADD") {
             return self.expected("RENAME, SET, RESET, ADD, MODIFY or DROP");
         }
+        self.skip_column_word(2);
         let mut items = CreateTable::named(table.clone(), self.here());
         let mut places = Vec::new();
         let several = self.parser.consume_token(&Token::LParen);
@@ -83,7 +85,17 @@ impl Reader<'_> {
         if self.parser.peek_token_ref().token == Token::LParen {
             return Ok(Change::DropColumns(self.identifiers()?));
         }
+        self.skip_column_word(1);
         Ok(Change::DropColumns(vec![self.identifier()?]))
+    }
+
+    /// Consumes PostgreSQL's `COLUMN`. It is the name of a column unless at least `count` words follow it.
+    fn skip_column_word(&mut self, count: usize) {
+        let is_followed =
+            (1..=count).all(|ahead| matches!(self.parser.peek_nth_token_ref(ahead).token, Token::Word(_)));
+        if is_followed && !is_word(self.parser.peek_nth_token_ref(1), "TO") {
+            self.word("COLUMN");
+        }
     }
 }
 

@@ -16,6 +16,8 @@ use sqlparser::tokenizer::{Span, Token};
 use super::reader::is_word;
 use json::{is_json, json_array, json_arrayagg, json_exists, json_object, json_objectagg, json_query, json_value};
 
+pub(super) use json::postgres_json_aggregate;
+
 type Parsed<T = Expr> = Result<T, ParserError>;
 
 /// Parses a prefix expression with special syntax. Returns `None` if none starts here.
@@ -167,8 +169,9 @@ pub(crate) fn arguments(function: &ast::Function) -> Vec<&Expr> {
     }
 }
 
-/// Parses ALL or ANY over a value list, as in `x > ALL (1, 2)`, into one comparison per value.
-pub(super) fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
+/// Parses ALL or ANY over a value list, as in `x > ALL (1, 2)`, into one comparison per value. Unless
+/// `accepts_one_value`, the list must have a comma.
+pub(super) fn quantified(parser: &mut Parser, left: &Expr, accepts_one_value: bool) -> Option<Parsed> {
     let op = match parser.peek_token_ref().token {
         Token::Eq => BinaryOperator::Eq,
         Token::Neq => BinaryOperator::NotEq,
@@ -184,6 +187,9 @@ pub(super) fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
         return None;
     }
     if is((3..).find(|place| !opens(place))?, &["SELECT", "WITH", "VALUES", "TABLE"]) {
+        return None;
+    }
+    if !accepts_one_value && !has_comma(parser, 2) {
         return None;
     }
     let joint = if is(1, &["ALL"]) { BinaryOperator::And } else { BinaryOperator::Or };
@@ -202,6 +208,22 @@ pub(super) fn quantified(parser: &mut Parser, left: &Expr) -> Option<Parsed> {
         Ok(Expr::Nested(Box::new(all)))
     };
     Some(compared(parser))
+}
+
+/// Returns whether the parentheses that open at `place` have a comma outside any nested ones.
+fn has_comma(parser: &Parser, place: usize) -> bool {
+    let tokens = (parser.index()..).map(|index| &parser.token_at(index).token);
+    let mut depth = 0;
+    for token in tokens.filter(|token| !matches!(token, Token::Whitespace(_))).skip(place + 1) {
+        match token {
+            Token::Comma if depth == 0 => return true,
+            Token::RParen | Token::RBracket if depth > 0 => depth -= 1,
+            Token::RParen | Token::EOF => break,
+            Token::LParen | Token::LBracket => depth += 1,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Parses `MAP[key, value, …]`.

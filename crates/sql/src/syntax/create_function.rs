@@ -246,6 +246,10 @@ pub(crate) fn resolve(statements: &mut [Statement], database: String) -> Result<
             StatementKind::Places(places) => {
                 places.current().clone_into(&mut calls.database);
             }
+            StatementKind::CreateMaterialized(table) if table.written.database != calls.database => {
+                let calls = Calls { created: calls.created.clone(), database: table.written.database.clone() };
+                statement.kind.each_expression(&mut |expr| rename(expr, &calls));
+            }
             _ if calls.created.is_empty() && calls.database == DATABASE => {}
             kind => kind.each_expression(&mut |expr| rename(expr, &calls)),
         }

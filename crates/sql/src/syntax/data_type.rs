@@ -50,7 +50,7 @@ fn written(data_type: &SqlAstType) -> String {
         "INT2" => "SMALLINT",
         "INT4" => "INT",
         "INT8" => "BIGINT",
-        "REAL" | "FLOAT4" => "FLOAT",
+        "FLOAT4" => "FLOAT",
         "FLOAT8" => "DOUBLE",
         "TIMESTAMPTZ" => "TIMESTAMP_LTZ",
         _ => return text,
@@ -155,7 +155,7 @@ impl TypeParser<'_> {
             "SMALLINT" => plain(DataType::Int16),
             "INT" | "INTEGER" => plain(DataType::Int32),
             "BIGINT" => plain(DataType::Int64),
-            "FLOAT" => plain(DataType::Float32),
+            "FLOAT" | "REAL" => plain(DataType::Float32),
             "DOUBLE" => {
                 self.word("PRECISION");
                 plain(DataType::Float64)
@@ -185,7 +185,10 @@ impl TypeParser<'_> {
                 SqlType { is_multiset: true, ..plain(counts) }
             }
             "RAW" => return Err(unsupported(here, format!("the type {name}"), TYPES)),
-            _ => return Err(invalid(here, format!("{} is not a type", word.value)).with_hint(TYPES)),
+            _ => {
+                let hint = crate::advice::own_type(&name).map_or_else(|| TYPES.to_owned(), |own| format!("Use {own}."));
+                return Err(invalid(here, format!("{} is not a type", word.value)).with_hint(hint));
+            }
         };
         if matches!(sql_type.data_type, DataType::Utf8 | DataType::Binary) {
             self.lengths.push(sql_type.length);

@@ -21,7 +21,25 @@ pub(crate) const PARTITIONED_PREFIX: &str = "PARTITIONED TABLE";
 /// The maximum recursion depth of the parser. It allows an expression of the maximum depth inside nested queries.
 const RECURSION_MAX: usize = 256;
 
-/// The rules by which a query is parsed and bound.
+/// The rules by which a query is bound. A stored definition keeps its rules, because its state depends on its plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// The rules of jobs and materialized tables.
+    Flink,
+    /// The first rules of materialized views. They round quotients between operators, prefer Flink's functions to
+    /// DataFusion's, and read plain views as jobs do.
+    EarlyPostgres,
+    /// The rules of new materialized views.
+    Postgres,
+}
+
+impl Rules {
+    pub(crate) fn dialect(self) -> Dialect {
+        if self == Self::Flink { Dialect::Flink } else { Dialect::Postgres }
+    }
+}
+
+/// The syntax and the meaning of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// The rules of jobs and materialized tables.
@@ -116,14 +134,15 @@ impl sqlparser::dialect::Dialect for Dialect {
 
     fn parse_infix(&self, parser: &mut Parser, expr: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
         budget::charge(size_of::<Expr>());
-        // To PostgreSQL, the parentheses after ANY or ALL hold an array instead of a list.
-        clauses::infix(parser, expr).or_else(|| (*self == Self::Flink).then(|| clauses::quantified(parser, expr))?)
+        // To PostgreSQL, a single value in the parentheses after ANY or ALL is an array instead of a list.
+        clauses::infix(parser, expr).or_else(|| clauses::quantified(parser, expr, *self == Self::Flink))
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         // This also bounds backtracking, because every attempt is charged.
         budget::charge(size_of::<Expr>());
-        if let Some(parsed) = clauses::prefix(parser) {
+        let in_postgres = (*self == Self::Postgres).then(|| clauses::postgres_json_aggregate(parser)).flatten();
+        if let Some(parsed) = in_postgres.or_else(|| clauses::prefix(parser)) {
             return Some(parsed);
         }
         if parser.peek_keyword(Keyword::USER) && parser.peek_nth_token_ref(1).token != Token::LParen {
@@ -150,6 +169,12 @@ impl sqlparser::dialect::Dialect for Dialect {
                 Expr::Nested(column) => vec![*column],
                 column => vec![column],
             };
+            if parser.peek_keyword(Keyword::ORDER) {
+                let at = parser.peek_token_ref().span.start;
+                return Err(ParserError::ParserError(format!(
+                    "a table argument cannot have ORDER BY, because its rows are read in the order of their arrival{at}"
+                )));
+            }
             let prefix = Ident::with_span(prefix.span, PARTITIONED_PREFIX);
             let value = Box::new(Expr::Tuple(std::iter::once(table).chain(columns).collect()));
             Ok(Expr::Prefixed { prefix, value })

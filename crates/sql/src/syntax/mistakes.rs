@@ -8,8 +8,8 @@ use super::characters;
 use super::reader::{is_word, offset};
 use crate::advice;
 
-const NO_CHANGES: &str = "Rows cannot be changed in place. Select the rows that you want, and write them to another table \
-    with INSERT INTO or CREATE MATERIALIZED TABLE.";
+const NO_CHANGES: &str = "Only a table without a connector can be changed in place, by a statement that is sent by itself. \
+    Otherwise, write the rows that you want to another table with INSERT INTO or CREATE MATERIALIZED TABLE.";
 const NO_TRANSACTIONS: &str = "Remove it, because each statement takes effect immediately. To run several INSERT statements \
     as one job, enclose them in EXECUTE STATEMENT SET BEGIN … END.";
 const CONNECTOR_TABLE: &str = "Declare a source or a sink with CREATE TABLE … WITH ('connector' = '…').";
@@ -23,8 +23,6 @@ const STATEMENTS: &[(&[&str], &str)] = &[
         &["COPY"],
         "To read a file, write SELECT * FROM 'in.csv'. To write one, run weir sql --format csv -e 'SELECT …' > out.csv.",
     ),
-    (&["CREATE", "INDEX"], "Remove it. A materialized table has an index on its primary key."),
-    (&["CREATE", "SCHEMA"], "Write CREATE DATABASE."),
     (&["CREATE", "SINK"], CONNECTOR_TABLE),
     (&["CREATE", "SOURCE"], CONNECTOR_TABLE),
     (&["CREATE", "STREAM"], CONNECTOR_TABLE),
@@ -74,9 +72,6 @@ fn for_statement(statement: &[TokenWithSpan], index: usize) -> Option<&'static s
 }
 
 fn for_clause(statement: &[TokenWithSpan], index: usize) -> Option<&'static str> {
-    if is_word(&statement[index], "ON") && statement.get(index + 1).is_some_and(|next| is_word(next, "CONFLICT")) {
-        return Some("Remove ON CONFLICT. An INSERT updates the rows of a table that declares a PRIMARY KEY.");
-    }
     if is_word(&statement[index], "DEFAULT") && is_word(&statement[0], "CREATE") {
         return Some("Remove DEFAULT, and use COALESCE in the query that reads or writes the column.");
     }

@@ -9,7 +9,11 @@ pub(crate) mod comments;
 pub(crate) mod create_function;
 mod create_table;
 pub(crate) mod data_type;
+pub(crate) mod definition;
 pub(crate) mod dialect;
+pub(crate) mod drop;
+pub(crate) mod indexes;
+pub(crate) mod interval;
 pub(crate) mod jdbc_catalog;
 pub(crate) mod jobs;
 pub(crate) mod legacy;
@@ -23,17 +27,22 @@ pub(crate) mod places;
 pub(crate) mod postgres;
 pub(crate) mod postgres_clauses;
 mod reader;
+pub(crate) mod references;
 pub(crate) mod replicate;
 pub(crate) mod script;
 mod show;
+pub(crate) mod start_mode;
 mod statement;
 pub(crate) mod table_hints;
 pub(crate) mod table_like;
 mod table_names;
 pub(crate) mod temporary;
+pub(crate) mod view;
 mod whole_table;
+pub(crate) mod writable;
 
 pub(crate) use statement::{
-    Alter, ColumnDefinition, ColumnKind, CreateFunction, CreateTable, CreateView, DropFunction, ExternalFunction,
-    FunctionBody, Insert, NamePattern, Show, Shown, SqlFunction, Statement, StatementKind, TableHint, TableOption,
+    Alter, ColumnDefinition, ColumnKind, ConflictAction, CreateFunction, CreateTable, CreateView, DropFunction,
+    ExternalFunction, FunctionBody, Insert, NamePattern, Show, Shown, SqlFunction, Statement, StatementKind, TableHint,
+    TableOption,
 };

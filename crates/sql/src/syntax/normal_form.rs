@@ -1,5 +1,7 @@
 //! Reduces a script to the tokens that determine its meaning.
 
+use std::collections::BTreeSet;
+
 use sqlparser::tokenizer::{Token, Whitespace};
 
 use super::characters;
@@ -14,6 +16,22 @@ pub fn significant_tokens(script: &str) -> Vec<String> {
         _ => true,
     };
     tokens.into_iter().map(|token| token.token).filter(is_significant).map(|token| token.to_string()).collect()
+}
+
+/// Returns the words and the quoted names of a text, in lower case.
+pub(crate) fn words(text: &str) -> BTreeSet<String> {
+    let word = |token| match token {
+        Token::Word(word) => Some(word.value.to_lowercase()),
+        Token::DoubleQuotedString(name) => Some(name.to_lowercase()),
+        _ => None,
+    };
+    characters::tokens(text).unwrap_or_default().into_iter().filter_map(|token| word(token.token)).collect()
+}
+
+/// Returns whether a text with these [`words`] may refer to an object, whose name may be prefixed with its database.
+pub(crate) fn is_mentioned(words: &BTreeSet<String>, name: &str) -> bool {
+    let name = name.to_lowercase();
+    words.contains(&name) || name.rsplit('.').next().is_some_and(|own| words.contains(own))
 }
 
 #[cfg(test)]

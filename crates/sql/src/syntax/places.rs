@@ -19,6 +19,9 @@ pub(crate) const CATALOG: &str = "default_catalog";
 /// The default database, which always exists.
 pub(crate) const DATABASE: &str = "default_database";
 
+/// The name under which PostgreSQL clients know the default database.
+pub(crate) const DEFAULT_SCHEMA: &str = "public";
+
 /// The existing databases and the current database.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
@@ -169,7 +172,7 @@ impl Places {
         self.jdbc_catalog(apart(database).0).filter(|catalog| catalog.stored_name() == database)
     }
 
-    fn exists(&self, database: &str) -> bool {
+    pub(super) fn exists(&self, database: &str) -> bool {
         self.databases.contains(database) || self.jdbc.contains_key(apart(database).0)
     }
 
@@ -228,6 +231,13 @@ impl Places {
         self.known(&database.value, database.span.start)?;
         self.current.clone_from(&database.value);
         Ok(())
+    }
+
+    /// Makes the default database the current one if `database` is.
+    pub(super) fn leave(&mut self, database: &Ident) {
+        if self.current == database.value {
+            DATABASE.clone_into(&mut self.current);
+        }
     }
 
     pub(super) fn create(&mut self, database: &Ident, if_not_exists: bool) -> Result<()> {

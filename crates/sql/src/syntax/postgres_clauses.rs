@@ -221,11 +221,12 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
         ("bool_or", _) => renamed("max"),
         ("statement_timestamp" | "transaction_timestamp", _) => renamed("now"),
         ("jsonb_agg", _) => return Some(call("to_jsonb", name.span, vec![Expr::Function(renamed("array_agg"))])),
-        ("json_agg", _) => {
+        (aggregate @ ("json_agg" | "json_agg_strict"), _) => {
             let [value] = arguments(function)[..] else { return None };
             let elements = collected(renamed("array_agg"), call(JSON_ELEMENT, name.span, vec![value.clone()]))?;
-            let text = r"('[' || regexp_replace(array_to_string($1, ', ', 'null'), '^\n ', '') || ']')::json";
-            return filled(text, &[&elements]);
+            let null = if aggregate == "json_agg" { ", 'null'" } else { "" };
+            let text = format!(r"('[' || regexp_replace(array_to_string($1, ', '{null}), '^\n ', '') || ']')::json");
+            return filled(&text, &[&elements]);
         }
         (aggregate @ ("json_object_agg" | "jsonb_object_agg"), _) => {
             let [key, value] = arguments(function)[..] else { return None };
@@ -233,6 +234,13 @@ fn equivalent_call(function: &ast::Function) -> Option<Expr> {
             // A NULL key makes the text invalid, and is an error in a query too.
             let result = aggregate.trim_end_matches("_object_agg");
             return filled(&format!("('{{ ' || array_to_string($1, ', ', 'null') || ' }}')::{result}"), &[&members]);
+        }
+        ("json_object_agg_strict", _) => {
+            let [key, value] = arguments(function)[..] else { return None };
+            let member =
+                format!("CASE WHEN $1 IS NULL THEN 'null' WHEN to_json($2) IS NOT NULL THEN {JSON_MEMBER} END");
+            let members = collected(renamed("array_agg"), filled(&member, &[key, value])?)?;
+            return filled("('{ ' || array_to_string($1, ', ') || ' }')::json", &[&members]);
         }
         ("percentile_cont", [key]) if is_ascending(key) => {
             let mut percentile = ast::Function { within_group: Vec::new(), ..renamed("percentile") };

@@ -6,6 +6,7 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 use weir_functions::budget;
 use weir_types::Result;
 
+use super::dialect::Dialect;
 use super::places::Places;
 use crate::error::{invalid, syntax};
 
@@ -18,7 +19,12 @@ pub(crate) struct Reader<'a> {
     pub(super) places: Places,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    /// Creates a reader of some of the tokens of `script`, in the default database.
+    pub(super) fn new(script: &'a str, tokens: Vec<TokenWithSpan>) -> Self {
+        Self { parser: Dialect::Flink.parser(tokens), script, last: Location::new(1, 1), places: Places::default() }
+    }
+
     /// Returns the location of the next token or, at the end of the script, the last location that was returned.
     pub(crate) fn here(&mut self) -> Location {
         let token = self.parser.peek_token_ref();

@@ -4,6 +4,7 @@ use sqlparser::ast::{Expr, Ident};
 use sqlparser::tokenizer::{Location, Token, Whitespace};
 use weir_types::Result;
 
+use super::ConflictAction;
 use super::dialect::Dialect;
 use super::places::Places;
 use super::reader::{Reader, is_word, slice};
@@ -64,22 +65,27 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
         if in_set.is_some() && reader.word("END") {
             in_set = None;
         } else {
-            let mut kind = reader.statement(location)?;
-            match &mut kind {
-                StatementKind::Insert(insert) => insert.statement_set = in_set,
-                StatementKind::CreateMaterialized(table) => table.statement_set = in_set,
-                _ if in_set.is_some() => {
-                    return Err(invalid(
-                        location,
-                        "a statement set can contain only INSERT INTO and CREATE MATERIALIZED TABLE",
-                    ));
+            let kinds = match reader.drop_list()? {
+                Some(drops) => drops,
+                None => vec![reader.statement(location)?],
+            };
+            for mut kind in kinds {
+                match &mut kind {
+                    StatementKind::Insert(insert) => insert.statement_set = in_set,
+                    StatementKind::CreateMaterialized(table) => table.statement_set = in_set,
+                    _ if in_set.is_some() => {
+                        return Err(invalid(
+                            location,
+                            "a statement set can contain only INSERT INTO and CREATE MATERIALIZED TABLE",
+                        ));
+                    }
+                    _ => {}
                 }
-                _ => {}
+                if statements.len() >= STATEMENTS_MAX {
+                    return Err(invalid(location, format!("the script has more than {STATEMENTS_MAX} statements")));
+                }
+                statements.push(Statement { location, kind, hints: Vec::new() });
             }
-            if statements.len() >= STATEMENTS_MAX {
-                return Err(invalid(location, format!("the script has more than {STATEMENTS_MAX} statements")));
-            }
-            statements.push(Statement { location, kind, hints: Vec::new() });
         }
         reader.end_of_statement()?;
     }
@@ -87,9 +93,7 @@ fn parse_statements(script: &str, places: Places) -> Result<Vec<Statement>> {
 
 /// Parses a text that consists of one expression.
 pub(crate) fn parse_expression(text: &str) -> Result<Expr> {
-    let tokens = characters::tokens(text)?;
-    let parser = Dialect::Flink.parser(tokens);
-    let mut reader = Reader { parser, script: text, last: Location::new(1, 1), places: Places::default() };
+    let mut reader = Reader::new(text, characters::tokens(text)?);
     let expr = reader.expr()?;
     if reader.at_end() { Ok(expr) } else { reader.expected("the end of the expression") }
 }
@@ -160,6 +164,9 @@ impl Reader<'_> {
         if self.word("STOP") {
             return self.stop_job().map(StatementKind::Job);
         }
+        if self.words(&["WAIT", "FOR"]) {
+            return self.wait_for().map(StatementKind::Job);
+        }
         if self.word("SHOW") {
             return self.show(location);
         }
@@ -191,6 +198,9 @@ impl Reader<'_> {
     }
 
     fn create(&mut self, location: Location) -> Result<StatementKind> {
+        if let Some(statement) = self.create_index()? {
+            return Ok(statement);
+        }
         let here = self.here();
         let replace = self.words(&["OR", "REPLACE"]) || self.words(&["OR", "ALTER"]);
         let is_view = is_word(self.parser.peek_nth_token_ref(1), "VIEW");
@@ -211,6 +221,9 @@ impl Reader<'_> {
         if self.word("DATABASE") {
             return self.create_database();
         }
+        if self.word("SCHEMA") {
+            return self.create_schema();
+        }
         if self.words(&["SYSTEM", "FUNCTION"]) || self.word("FUNCTION") {
             return Ok(StatementKind::CreateFunction(self.create_function(is_temporary)?));
         }
@@ -225,7 +238,6 @@ impl Reader<'_> {
             if self.word("COMMENT") {
                 self.text("the comment's text")?;
             }
-            self.expect_word("AS")?;
             let view = self.view(name, (replace, if_not_exists), columns)?;
             return Ok(StatementKind::CreateView(CreateView { is_temporary, ..view }));
         }
@@ -242,10 +254,11 @@ impl Reader<'_> {
         Ok(StatementKind::CreateTable(Box::new(CreateTable { is_temporary, replaces, ..self.create_table()? })))
     }
 
-    /// Parses the query of a view, after `AS`.
+    /// Parses the options and the query of a view.
     fn view(&mut self, name: Ident, (replace, if_not_exists): (bool, bool), columns: Vec<Ident>) -> Result<CreateView> {
-        let (query, written, _) = self.with_text(Self::query)?;
-        Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, query })
+        let (body, written) = self.view_body()?;
+        let body = Box::new(body);
+        Ok(CreateView { name, is_temporary: false, replace, altered: false, written, if_not_exists, columns, body })
     }
 
     /// Parses a query with `parse`, and returns it with its source text and the location of its end.
@@ -275,7 +288,6 @@ impl Reader<'_> {
             if self.words(&["RENAME", "TO"]) {
                 return Ok(StatementKind::RenameView { from: name, to: self.table_name()? });
             }
-            self.expect_word("AS")?;
             let view = self.view(name, (true, false), Vec::new())?;
             return Ok(StatementKind::CreateView(CreateView { altered: true, ..view }));
         }
@@ -284,8 +296,8 @@ impl Reader<'_> {
     }
 
     fn drop(&mut self) -> Result<StatementKind> {
-        if self.materialized() {
-            return self.drop_materialized();
+        if self.word("INDEX") {
+            return self.drop_index();
         }
         self.word("TEMPORARY");
         if self.word("CATALOG") {
@@ -297,15 +309,7 @@ impl Reader<'_> {
         if self.words(&["SYSTEM", "FUNCTION"]) || self.word("FUNCTION") {
             return Ok(StatementKind::DropFunction(self.drop_function()?));
         }
-        let what = if self.word("TABLE") {
-            "table"
-        } else if self.word("VIEW") {
-            "view"
-        } else {
-            return self.expected("TABLE, VIEW, FUNCTION or DATABASE");
-        };
-        let if_exists = self.words(&["IF", "EXISTS"]);
-        Ok(StatementKind::Drop { what, name: self.table_name()?, if_exists })
+        self.expected("TABLE, VIEW, FUNCTION or DATABASE")
     }
 
     fn set(&mut self, location: Location) -> Result<StatementKind> {
@@ -348,7 +352,26 @@ impl Reader<'_> {
             && !["SELECT", "WITH", "VALUES"].iter().any(|word| is_word(self.parser.peek_nth_token_ref(1), word))
             && self.parser.peek_nth_token_ref(1).token != Token::LParen;
         let columns = if is_list { self.identifiers()? } else { Vec::new() };
-        Ok(Insert { location, table, overwrites, partition, columns, query: self.query()?, statement_set: None })
+        let query = self.query()?;
+        let on_conflict = self.on_conflict()?;
+        Ok(Insert { location, table, overwrites, partition, columns, query, on_conflict, statement_set: None })
+    }
+
+    fn on_conflict(&mut self) -> Result<Option<(ConflictAction, Location)>> {
+        let at = self.here();
+        if !self.words(&["ON", "CONFLICT"]) {
+            return Ok(None);
+        }
+        let actions = [
+            ("DEDUPLICATE", ConflictAction::Deduplicate),
+            ("NOTHING", ConflictAction::KeepFirst),
+            ("ERROR", ConflictAction::Fail),
+        ];
+        match actions.into_iter().find(|(word, _)| self.words(&["DO", word])) {
+            Some((_, action)) => Ok(Some((action, at))),
+            None => Err(invalid(self.here(), "expected DO DEDUPLICATE, DO NOTHING or DO ERROR after ON CONFLICT")
+                .with_hint("The table's PRIMARY KEY defines the conflict. To update its row, write ON CONFLICT DO DEDUPLICATE.")),
+        }
     }
 
     /// Parses the `(column = value, …)` list after `PARTITION`.

@@ -9,10 +9,12 @@ use weir_types::access::Secret;
 use weir_types::function::Language;
 
 use super::data_type::SqlType;
+use super::dialect::Dialect;
 use super::jobs::JobStatement;
 use super::materialized::CreateMaterialized;
 use super::places::Places;
 use super::replicate::Replicate;
+use super::view::ViewBody;
 
 /// A statement with its location in the script.
 #[derive(Debug)]
@@ -35,6 +37,8 @@ pub(crate) enum StatementKind {
         name: Ident,
         if_exists: bool,
     },
+    /// The `CASCADE` of the preceding drops.
+    Cascade,
     DropFunction(DropFunction),
     AddJar(String),
     RemoveJar(String),
@@ -77,12 +81,33 @@ pub(crate) enum StatementKind {
 }
 
 impl StatementKind {
+    /// Returns the old and the new name, if the statement renames a table or view.
+    pub(crate) fn renaming(&self) -> Option<(&Ident, &Ident)> {
+        match self {
+            Self::RenameView { from, to } | Self::AlterTable(Alter { table: from, change: Change::Rename(to), .. }) => {
+                Some((from, to))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the dialect that the statement's query asks for.
+    pub(crate) fn dialect(&self) -> Dialect {
+        match self {
+            Self::CreateMaterialized(table) if table.query.postgres.is_some() => Dialect::Postgres,
+            Self::CreateView(view) if view.body.clause().is_some() => Dialect::Postgres,
+            _ => Dialect::Flink,
+        }
+    }
+
     /// Visits all expressions in the statement in post-order.
     pub(crate) fn each_expression(&mut self, visit: &mut dyn FnMut(&mut Expr)) {
         match self {
             Self::CreateTable(table) => table.each_expression(visit),
             Self::AlterTable(Alter { change: Change::Items { items, .. }, .. }) => items.each_expression(visit),
-            Self::CreateView(view) => view.query.rewrite_expressions(&mut *visit),
+            Self::CreateView(view) => {
+                view.body.queries_mut().into_iter().for_each(|query| query.rewrite_expressions(&mut *visit))
+            }
             Self::CreateMaterialized(table) => {
                 table.query.queries_mut().for_each(|query| query.rewrite_expressions(&mut *visit))
             }
@@ -99,6 +124,7 @@ impl StatementKind {
             | Self::RemoveJar(_)
             | Self::CreateFunction(_)
             | Self::Drop { .. }
+            | Self::Cascade
             | Self::DropFunction(_)
             | Self::Set { .. }
             | Self::Reset { .. }
@@ -298,7 +324,19 @@ pub(crate) struct CreateView {
     pub(crate) written: String,
     pub(crate) if_not_exists: bool,
     pub(crate) columns: Vec<Ident>,
-    pub(crate) query: Box<Query>,
+    pub(crate) body: Box<ViewBody>,
+}
+
+/// What an INSERT does if two rows of its query have the same primary key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ConflictAction {
+    /// The table has the newest of the rows.
+    #[default]
+    Deduplicate,
+    /// The table has the oldest of the rows.
+    KeepFirst,
+    /// The second row is an error.
+    Fail,
 }
 
 /// `INSERT INTO`.
@@ -312,6 +350,8 @@ pub(crate) struct Insert {
     pub(crate) partition: Vec<(Ident, Expr)>,
     pub(crate) columns: Vec<Ident>,
     pub(crate) query: Box<Query>,
+    /// `ON CONFLICT`, with its place.
+    pub(crate) on_conflict: Option<(ConflictAction, Location)>,
     /// The start of the enclosing statement set, if any.
     pub(crate) statement_set: Option<Location>,
 }
@@ -386,7 +426,7 @@ pub(super) enum Merge {
 pub(super) const PARTS: [&str; 6] = ["METADATA", "GENERATED", "CONSTRAINTS", "WATERMARKS", "OPTIONS", "PARTITIONS"];
 
 /// An OPTIONS hint, which overrides table options for one reference to a table.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TableHint {
     pub(crate) at: Location,
     pub(crate) options: Vec<(TableOption, Secret)>,

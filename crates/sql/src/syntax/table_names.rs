@@ -5,6 +5,7 @@ use sqlparser::tokenizer::Token;
 use weir_types::Result;
 
 use super::jdbc_catalog::JdbcCatalog;
+use super::places::{DATABASE, DEFAULT_SCHEMA};
 use super::reader::Reader;
 use super::statement::StatementKind;
 use crate::error::{invalid, unsupported};
@@ -30,7 +31,7 @@ impl Reader<'_> {
     }
 
     /// Parses dot-separated identifiers.
-    fn names(&mut self) -> Result<Vec<Ident>> {
+    pub(super) fn names(&mut self) -> Result<Vec<Ident>> {
         let mut names = vec![self.identifier()?];
         while self.parser.consume_token(&Token::Period) {
             names.push(self.identifier()?);
@@ -113,6 +114,25 @@ impl Reader<'_> {
             self.options()?;
         }
         self.places.create(&database, if_not_exists)?;
+        Ok(StatementKind::Places(self.places.clone()))
+    }
+
+    /// Parses the name of a database as PostgreSQL clients know it.
+    pub(super) fn schema_name(&mut self) -> Result<Ident> {
+        let name = self.database_name()?;
+        Ok(if name.value == DEFAULT_SCHEMA { Ident { value: DATABASE.to_owned(), ..name } } else { name })
+    }
+
+    /// Parses the rest of the statement after `CREATE SCHEMA`.
+    pub(super) fn create_schema(&mut self) -> Result<StatementKind> {
+        let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
+        let schema = self.schema_name()?;
+        if self.word("AUTHORIZATION")
+            && !["CURRENT_USER", "CURRENT_ROLE", "SESSION_USER"].iter().any(|user| self.word(user))
+        {
+            return Err(unsupported(self.here(), "AUTHORIZATION of another user", "Omit it. You own what you create."));
+        }
+        self.places.create(&schema, if_not_exists)?;
         Ok(StatementKind::Places(self.places.clone()))
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast::Ident;
 use weir_types::access::Secret;
-use weir_types::declared::ObjectKind;
+use weir_types::declared::{Inputs, ObjectKind};
 use weir_types::{Code, Error, Result};
 
 use super::inferred::InferenceState;
@@ -14,7 +14,7 @@ use super::{changelog, create, upsert};
 use crate::bind::function_catalog::FunctionCatalog;
 use crate::error::{invalid, relocated};
 use crate::relations::depth::RelDepths;
-use crate::relations::{Kind, Rel, Table};
+use crate::relations::{Column, Kind, Rel, Table};
 use crate::syntax::places::Places;
 use crate::syntax::{CreateTable, TableHint};
 
@@ -44,6 +44,9 @@ pub(crate) struct DeclarationText {
     pub(crate) tables: Vec<Arc<Table>>,
     /// The statement with secrets masked, for display.
     pub(crate) shown: String,
+    /// The database in which the statement's names are resolved.
+    pub(crate) database: String,
+    pub(crate) inputs: Inputs,
 }
 
 impl Entry {
@@ -67,17 +70,25 @@ pub(crate) struct Catalog {
     pub(crate) materialized: BTreeMap<String, Entry>,
     /// The script's own materialized tables that statements have read.
     pub(crate) materialized_read: RefCell<BTreeSet<String>>,
+    /// The tables of the script's group whose definitions have not been bound yet.
+    pub(crate) unbound: BTreeSet<String>,
+    /// Whether a statement has asked for one of those, or for a view that may be waiting for one.
+    pub(crate) lacks_input: Cell<bool>,
     /// The tables without a connector that serve as LIKE templates, each with the error to report if it is read or
     /// written.
     pub(crate) templates: BTreeMap<String, Error>,
     /// The definitions of all tables, with the columns that `LIKE` and `AS SELECT` gave them. `ALTER TABLE` and `LIKE` start from these.
     pub(crate) definitions: BTreeMap<String, CreateTable>,
+    /// The names that the current statement has looked up.
+    named: RefCell<BTreeSet<String>>,
     /// The table hints of the current statement.
     pub(crate) hints: Vec<TableHint>,
     /// The databases, including the current one for unqualified names.
     pub(crate) places: Places,
     /// The CREATE statements of tables and views, including dropped ones.
     pub(crate) written: BTreeMap<String, DeclarationText>,
+    /// The queries of the plain views.
+    pub(crate) view_queries: super::view_queries::ViewQueries,
     /// The created functions.
     pub(crate) functions: FunctionCatalog,
     /// Warnings for the user.
@@ -132,10 +143,33 @@ impl Catalog {
         }
     }
 
+    /// Returns the objects that have been named since the last call.
+    pub(crate) fn take_inputs(&self) -> Inputs {
+        let mut relations = self.named.take();
+        relations.retain(|name| self.entries.contains_key(name) || self.materialized.contains_key(name));
+        Inputs { relations, functions: self.functions.called.take() }
+    }
+
+    /// Adds the inputs of the plain views, tables and functions among `inputs`, and theirs in turn.
+    pub(crate) fn with_indirect_inputs(&self, mut inputs: Inputs) -> Inputs {
+        loop {
+            let known = inputs.clone();
+            let declared = known.relations.iter().filter(|name| self.entries.contains_key(*name));
+            declared.filter_map(|name| self.written.get(name)).for_each(|written| inputs.extend(&written.inputs));
+            let functions = known.functions.iter().filter_map(|name| self.functions.entries.get(&name.to_lowercase()));
+            functions.for_each(|function| inputs.extend(&function.inputs));
+            if inputs == known {
+                return inputs;
+            }
+        }
+    }
+
     /// Binds a query whose plan is discarded, so that it leaves neither warnings nor marks on the tables that it reads.
     pub(crate) fn without_effects<T>(&self, bind: impl FnOnce() -> T) -> T {
         let before = (self.remarks.borrow().clone(), self.materialized_read.borrow().clone(), self.numbers.get());
+        let named = self.named.borrow().clone();
         let result = bind();
+        self.named.replace(named);
         let (remarks, materialized_read, numbers) = before;
         self.remarks.replace(remarks);
         self.materialized_read.replace(materialized_read);
@@ -158,10 +192,34 @@ impl Catalog {
         Ok(deduplicated)
     }
 
+    /// Returns the scan of a variant of a declared table. As after an OPTIONS hint, no other table of a group shares it.
+    pub(crate) fn scan_of_variant(&self, table: Table, columns: &[Column]) -> Arc<Rel> {
+        let scan = Arc::new(Rel { kind: Kind::Scan(Arc::new(table)), columns: columns.to_vec() });
+        self.hinted.borrow_mut().push(Entry::View(Arc::clone(&scan)));
+        scan
+    }
+
+    /// Returns whether `table` is a variant that an OPTIONS hint has produced.
+    pub(crate) fn is_hinted(&self, table: &Table) -> bool {
+        let scans_table = |rows: &Rel| !rows.scans_only(|scanned| !std::ptr::eq(scanned, table));
+        self.hinted.borrow().iter().any(|(Entry::Table(_, rows) | Entry::View(rows))| scans_table(rows))
+    }
+
     /// Looks up a name, applying the OPTIONS hint that follows this occurrence. Equal hinted tables share one entry.
     pub(crate) fn find(&self, name: &Ident) -> Result<Option<Entry>> {
+        self.named.borrow_mut().insert(name.value.clone());
+        self.view_queries.resolve(name, || self.look_up(name))
+    }
+
+    fn look_up(&self, name: &Ident) -> Result<Option<Entry>> {
         let found = self.entries.get(&name.value).cloned();
+        if found.is_none() && self.unbound.contains(&name.value) {
+            self.lacks_input.set(true);
+            return Err(invalid(name.span.start, format!("materialized table {} would depend on itself", name.value))
+                .with_hint("Remove the cycle from the definitions."));
+        }
         if let Some(Broken { kind, error }) = self.broken.get(&name.value).filter(|_| found.is_none()) {
+            self.lacks_input.set(true);
             if error.code == Code::PermissionDenied {
                 return Err(relocated(name.span.start, error));
             }

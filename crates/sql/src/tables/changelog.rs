@@ -11,7 +11,7 @@ use weir_functions::types;
 use weir_types::Result;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::ConnectorSpec;
-use weir_types::materialized::{MaterializedTable, RECORD_KEY_COLUMN, TableChangelog, TypeDetails};
+use weir_types::materialized::{MaterializedTable, RECORD_KEY_COLUMN, RowLayout, TableChangelog, TypeDetails};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Entry, upsert};
@@ -24,7 +24,7 @@ pub(crate) fn table(table: &MaterializedTable, prefix: &str, at: Location) -> Ta
     let digest = xxh3_64(format!("{}\0{:?}{}", table.name, table.layout, String::from_iter(described)).as_bytes());
     let options = BTreeMap::from([("stream".to_owned(), format!("{prefix}{digest:016x}"))]);
     let mut connector = ConnectorSpec { kind: stream_store::KIND, options };
-    TableChangelog::mark(&mut connector, table);
+    TableChangelog::mark(&mut connector, &table.name, &table.layout);
     let declared = |(index, field): (usize, &FieldRef)| {
         let TypeDetails { length, is_multiset } = table.type_details.get(&index).copied().unwrap_or_default();
         let role = if is_multiset { Role::Multiset } else { Role::Plain };
@@ -38,6 +38,16 @@ pub(crate) fn table(table: &MaterializedTable, prefix: &str, at: Location) -> Ta
         connector,
         ..Table::of_results(&columns, at)
     }
+}
+
+/// Returns the table that reads the write log of a writable table. Only its name changes if that table is renamed.
+pub(crate) fn write_log(name: &str, columns: &[Column], layout: &RowLayout, stream: &str, at: Location) -> Table {
+    let options = BTreeMap::from([("stream".to_owned(), stream.to_owned())]);
+    let mut connector = ConnectorSpec { kind: stream_store::KIND, options };
+    TableChangelog::mark(&mut connector, stream, layout);
+    let columns: Vec<Column> = columns.iter().map(|column| Column { nullable: true, ..column.clone() }).collect();
+    let primary_key = if let RowLayout::Keyed(key) = layout { key.clone() } else { Vec::new() };
+    Table { name: name.to_owned(), primary_key, connector, ..Table::of_results(&columns, at) }
 }
 
 /// Returns the entry of such a table. In batch mode, it has the rows at the time of the submission.

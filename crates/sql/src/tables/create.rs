@@ -62,10 +62,14 @@ fn with_connector(
         watermark: None,
         primary_key: Vec::new(),
         connector,
+        has_change_rows: false,
+        on_conflict: Default::default(),
         late_rows_table,
         watermark_limits: flink_options::watermark_limits(&definition.options, Default::default())?,
         time_zone: time_zone.to_owned(),
         unusable: None,
+        lineage: Default::default(),
+        stored: None,
         option_sources: BTreeMap::new(),
     };
     // The translation can fail only for an unusable table, which keeps no options.
@@ -93,7 +97,10 @@ fn with_connector(
     declared::check(definition, &mut table)?;
     check_upserts(&table, definition.end)?;
     if table.columns.is_empty() {
-        return Err(invalid(at, format!("table {} has no columns", table.name)));
+        return Err(invalid(at, format!("table {} has no columns", table.name)).with_hint(format!(
+            "Connector '{}' does not infer them. List those that you need after the name, as in (id BIGINT, name STRING).",
+            table.kind()
+        )));
     }
     Ok(table)
 }

@@ -17,9 +17,10 @@ pub(crate) fn check(definition: &CreateTable, table: &mut Table) -> Result<()> {
         ColumnKind::Physical(SqlType { length, .. }) => *length,
         _ => None,
     };
+    let descriptor = table.kind().descriptor();
     ask(table, length, |refusal| {
         let mut given = definition.options.iter().map(|(option, _)| option);
-        let option = given.find(|option| Some(&option.key) == refusal.option.as_ref());
+        let option = given.find(|option| Some(descriptor.current_key(&option.key)) == refusal.option.as_deref());
         let option = option.map(|option| if refusal.is_unwanted { option.location } else { option.value_location });
         let column = refusal.column.as_deref().and_then(column).map(|column| column.name.span.start);
         placed(option.or(column).unwrap_or(definition.end), *refusal.error)

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::lit;
+use weir_pg_types::arrow::with_decimals;
 use weir_types::Result;
 use weir_types::access::Secret;
 use weir_types::changelog::Takes;
@@ -85,7 +86,8 @@ impl Fixtures {
         let path = self.directory(table, if has_changes { Self::WRITTEN_CHANGES } else { Self::WRITTEN_ROWS });
         let mut sink = in_files(table, &path, has_changes)?;
         for column in &mut sink.columns {
-            column.data_type = with_string_keys(&column.data_type);
+            // JSON has no representation for the NUMERIC of a materialized view.
+            column.data_type = with_string_keys(&with_decimals(&column.data_type));
         }
         // The table's own format must accept the maps that only its replacement converts.
         let converted = (0..table.columns.len()).filter(|index| {
@@ -115,6 +117,8 @@ impl Fixtures {
             columns: columns.clone(),
             watermark: None,
             primary_key: Vec::new(),
+            has_change_rows: false,
+            on_conflict: Default::default(),
             late_rows_table: None,
             ..table.clone()
         };

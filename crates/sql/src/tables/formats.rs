@@ -3,11 +3,12 @@
 
 use arrow::datatypes::DataType;
 use serde_json::Value;
+use weir_connector_kinds::formats::{RegistryOptions, SchemaType};
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::connector::KEY_FIELDS;
 
-use crate::error::{invalid, unsupported};
+use crate::error::{invalid, placed, unsupported};
 use crate::relations::{Column, Origin, Table};
 
 /// Rejects columns that the table's format cannot represent.
@@ -26,7 +27,9 @@ pub(crate) fn check<'c>(table: &Table, columns: impl IntoIterator<Item = &'c Col
     let levels = match format.as_str() {
         "raw" => 0,
         "csv" => 1,
-        name if name.ends_with("json") || name.contains("avro") || name == "parquet" => usize::MAX,
+        name if name.ends_with("json") || name.contains("avro") || name == "json-registry" || name == "parquet" => {
+            usize::MAX
+        }
         _ => return Ok(()),
     };
     for column in columns {
@@ -71,7 +74,10 @@ fn nested_fields(data_type: &DataType) -> Value {
 fn check_options(table: &Table, format: &str) -> Result<()> {
     let options = &table.connector.options;
     let lacks = |names: &[&str]| !names.iter().any(|name| options.contains_key(&format!("{format}.{name}")));
-    let (missing, hint) = if format.ends_with("avro-confluent") && lacks(&["url", "schema-registry.url"]) {
+    if let Some(registry) = RegistryOptions::of(&table.connector) {
+        registry.check().map_err(|error| placed(table.location, error))?;
+    }
+    let (missing, hint) = if SchemaType::of_format(format).is_some() && lacks(&["url", "schema-registry.url"]) {
         ("url", "Set it to the URL of the schema registry: http://host:8081.")
     } else if format == "protobuf" && lacks(&["message-class-name"]) {
         ("message-class-name", "Set it to the message type of the records, as named in the .proto file.")

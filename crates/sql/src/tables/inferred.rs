@@ -14,6 +14,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::filesystem;
+use weir_connector_kinds::formats::SchemaType;
 use weir_functions::budget;
 use weir_types::access::Secret;
 use weir_types::graph::ConnectorSpec;
@@ -69,6 +70,14 @@ pub(crate) fn lacks_file_columns(definition: &CreateTable) -> bool {
         && !definition.columns.iter().any(|column| matches!(column.kind, ColumnKind::Physical(_)))
 }
 
+/// Returns whether a definition has one of the formats `…-registry`. A table with `avro-confluent` and no physical columns is
+/// valid in earlier releases, and must keep its meaning.
+pub(crate) fn always_infers_columns(definition: &CreateTable) -> bool {
+    let is_format = |key: &str| matches!(key, "format" | "value.format");
+    let has_subject = |format: &str| SchemaType::of_format(format).is_some_and(|schemas| schemas.format() == format);
+    definition.options.iter().any(|(option, value)| is_format(&option.key) && has_subject(value.reveal()))
+}
+
 /// Returns whether a definition has a connector that can infer columns.
 pub(crate) fn can_infer_columns(definition: &CreateTable) -> bool {
     let can_infer = |(option, value): &(TableOption, Secret)| {
@@ -78,10 +87,22 @@ pub(crate) fn can_infer_columns(definition: &CreateTable) -> bool {
     definition.options.iter().any(can_infer)
 }
 
-/// Adds the warnings of inference to the hint of an invalid statement, because a wrong guess is a likely cause.
-pub(crate) fn with_warnings(error: Error, schemas: &FileSchemas) -> Error {
+/// Adds the warnings of inference to the hint of an invalid statement, because a wrong guess is a likely cause. A
+/// warning about a column is omitted unless the script or the error names that column.
+pub(crate) fn with_warnings(error: Error, script: &str, schemas: &FileSchemas) -> Error {
     const WARNINGS_MAX: usize = 10;
-    let warnings = schemas.iter().filter_map(|(_, schema)| schema.as_ref().ok()).flat_map(|schema| &schema.warnings);
+    let text = format!("{script} {}", error.message);
+    let is_named = |name: &str| {
+        let is_word = |character: char| character.is_alphanumeric() || character == '_';
+        text.match_indices(name)
+            .any(|(at, _)| !text[..at].ends_with(is_word) && !text[at + name.len()..].starts_with(is_word))
+    };
+    let warnings = schemas.iter().filter_map(|(_, schema)| schema.as_ref().ok()).flat_map(|schema| {
+        schema.warnings.iter().filter(|warning| {
+            let concerned = schema.columns.iter().filter(|(name, _)| warning.contains(&format!("column {name} is ")));
+            concerned.map(|(name, _)| is_named(name)).max().unwrap_or(true)
+        })
+    });
     let warnings = warnings.take(WARNINGS_MAX).map(|warning| format!("Schema inference warns that {warning}."));
     let sentences = Vec::from_iter(error.hint.iter().cloned().chain(warnings));
     if error.code != Code::InvalidSql || sentences.is_empty() { error } else { error.with_hint(sentences.join(" ")) }

@@ -59,7 +59,7 @@ impl Catalog {
 pub(crate) fn listing_request(catalog: &JdbcCatalog, database: Option<&str>) -> Result<SchemaRequest> {
     let listed = if database.is_some() { "tables" } else { "databases" };
     let mut request = request(&catalog.table_options(database.unwrap_or(&catalog.database), listed)?, START)?;
-    request.connector.options.insert(LISTING.to_owned(), listed.to_owned());
+    request.connector.set(&LISTING, &listed.to_owned());
     Ok(request)
 }
 

@@ -15,5 +15,6 @@ pub(crate) mod metadata;
 pub(crate) mod options;
 mod unavailable;
 pub(crate) mod upsert;
+pub(crate) mod view_queries;
 
 pub(crate) use catalog::{Broken, Catalog, DeclarationText, Entry};

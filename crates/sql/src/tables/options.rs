@@ -60,7 +60,11 @@ pub(super) fn connector(options: &[(TableOption, Secret)], end: Location) -> Res
                 continue;
             }
             let error = invalid(option.location, format!("connector '{kind}' has no option '{}'", option.key));
-            let keys = || descriptor.options().map(|spec| spec.key);
+            // An option of another format would be rejected in turn.
+            let own_format = option.key.split_once('.').and_then(|(name, _)| descriptor.format(name));
+            let own_format = own_format.filter(|format| given("format") == Some(format.name));
+            let is_usable = |key: &&str| own_format.is_none_or(|format| format.option(key).is_some());
+            let keys = || descriptor.options().map(|spec| spec.key).filter(is_usable);
             return Err(match usual_name(&option.key, descriptor).or_else(|| nearest(&option.key, keys())) {
                 Some(near) => error.with_hint(format!("Did you mean '{near}'?")),
                 None if keys().next().is_none() => error.with_hint("It has no options."),
@@ -99,6 +103,7 @@ fn usual_name(key: &str, descriptor: &Descriptor) -> Option<&'static str> {
         "null" | "nullstr" | "null-value" => "csv.null-literal",
         "na" | "na-values" => "csv.null-markers",
         "decimal" | "thousands" => "csv.decimal-separator",
+        "skip" | "skiprows" | "skip-rows" => "csv.skip-lines",
         "encoding" => "csv.charset",
         _ => return None,
     };
@@ -115,7 +120,7 @@ fn without_repeated_value_options(options: &[(TableOption, Secret)]) -> Vec<(Tab
 }
 
 /// Rewrites enumerated and Boolean values to the spelling that the descriptor declares. Flink accepts them in any letter case, and
-/// connectors compare them exactly.
+/// connectors compare them exactly. Also removes the former prefix from keys.
 fn with_declared_spelling(descriptor: &Descriptor, options: &[(TableOption, Secret)]) -> Vec<(TableOption, Secret)> {
     let declared = |key: &str, value: &str| match descriptor.option(key)?.kind {
         OptionKind::Choice(words) if !words.contains(&value) => {
@@ -125,7 +130,9 @@ fn with_declared_spelling(descriptor: &Descriptor, options: &[(TableOption, Secr
         _ => None,
     };
     let respell = |(option, value): &(TableOption, Secret)| {
-        (option.clone(), declared(&option.key, value.reveal()).map_or_else(|| value.clone(), Secret::new))
+        let option = TableOption { key: descriptor.current_key(&option.key).to_owned(), ..option.clone() };
+        let value = declared(&option.key, value.reveal()).map_or_else(|| value.clone(), Secret::new);
+        (option, value)
     };
     options.iter().map(respell).collect()
 }

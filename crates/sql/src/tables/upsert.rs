@@ -32,12 +32,24 @@ pub(crate) fn rows(table: &Table) -> Result<Arc<Rel>> {
     records.origins.push(Origin::Physical);
     let columns = records.columns.clone();
     let records = Arc::new(Rel { kind: Kind::Scan(Arc::new(records)), columns });
-    let newest = last_of_each_key(&table.primary_key, records, table.location)?;
-    let width = table.columns.len();
+    latest_rows(&table.primary_key, records, table.location)
+}
+
+/// Returns the last of the `records` with each `key`, without their last column, unless that marks it as deleted.
+pub(crate) fn latest_rows(key: &[usize], records: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
+    let width = records.columns.len() - 1;
+    let newest = last_of_each_key(key, records, at)?;
     let columns = newest.columns[..width].iter().map(|column| Column { role: Role::Plain, ..column.clone() }).collect();
     let predicate = Some(Expr::IsNull(Box::new(column(width))));
     let exprs = (0..width).map(column).collect();
     Ok(Arc::new(Rel { kind: Kind::Calc { input: newest, predicate, exprs }, columns }))
+}
+
+/// Returns the scanned records if `rel` is the deduplication that [`rows`] has built.
+pub(crate) fn normalised_records(rel: &Rel) -> Option<&Arc<Table>> {
+    let Kind::Rank { input, .. } = &rel.kind else { return None };
+    let Kind::Scan(records) = &input.kind else { return None };
+    (records.stored.is_none() && records.columns.last()?.name == DELETED_COLUMN).then_some(records)
 }
 
 /// Builds the relation that treats each event of a change table as the latest version of its row. `changes` is the scan.
@@ -66,7 +78,7 @@ pub(crate) fn repeated_changes(rel: &Rel) -> Option<&Arc<Rel>> {
 }
 
 /// Keeps the last of the `records` with the same `key`, and appends its rank.
-pub(super) fn last_of_each_key(key: &[usize], records: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
+pub(crate) fn last_of_each_key(key: &[usize], records: Arc<Rel>, at: Location) -> Result<Arc<Rel>> {
     let arrival = weir_functions::registry().function("proctime").map_err(internal)?.call(Vec::new());
     let ranking = Ranking {
         function: RankFunction::RowNumber,

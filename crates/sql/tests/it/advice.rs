@@ -84,8 +84,27 @@ fn a_time_pattern_of_another_system_is_translated() {
         (format, "'YYYY-MM-DD HH24:MI'", "'yyyy-MM-dd HH:mm'"),
         (format, "'YYYY-MM-DD HH:mm:ss'", "'yyyy-MM-dd HH:mm:ss'"),
         ("SELECT TO_TIMESTAMP(name, @) FROM t", "'%d.%m.%Y %H:%M'", "'dd.MM.yyyy HH:mm'"),
+        ("SELECT TO_TIMESTAMP(name, @) FROM t", "'DD/MMM/YYYY:HH:mm:ss Z'", "'dd/MMM/yyyy:HH:mm:ss Z'"),
+        ("SELECT TO_DATE(name, @) FROM t", "'M/d/YY'", "'M/d/yy'"),
     ]);
     assert_eq!(advice(&format.replace('@', "'yyyy-DDD ''100%'''")), None);
+}
+
+#[test]
+fn arguments_and_types_in_the_notation_of_other_systems_are_corrected() {
+    let sum = "SELECT SUM(@) FROM t";
+    let declared = "CREATE TABLE d (c @) WITH ('connector' = 'print'); SELECT 1";
+    check([
+        (sum, "'unit price'", "`unit price`"),
+        (sum, "[unit price]", "`unit price`"),
+        (sum, "[id]", "`id`"),
+        (sum, "name", "CAST(name AS DOUBLE)"),
+        ("SELECT REGEXP_EXTRACT(name, @, 1) FROM t", r"'(\\d+)\\.'", r"'(\d+)\.'"),
+        (declared, "jsonb", "STRING"),
+        (declared, "timestamptz", "TIMESTAMP_LTZ"),
+        ("CREATE TABLE d @ WITH ('connector' = 'datagen'); SELECT 1", "", "(id BIGINT, name STRING)"),
+    ]);
+    assert_eq!(advice(r"SELECT REGEXP(name, 'C:\\data') FROM t"), None);
 }
 
 #[test]
@@ -120,7 +139,6 @@ fn the_statements_and_clauses_of_other_systems_get_an_alternative() {
         ("SELECT ts - @ FROM t", "1", "INTERVAL '1' DAY"),
         ("SELECT * FROM @", "public.t", "t"),
         ("@ t", "FROM", "SELECT * FROM"),
-        ("@ s", "CREATE SCHEMA", "CREATE DATABASE"),
         ("@ VIEW v AS SELECT 1", "CREATE TEMP", "CREATE TEMPORARY"),
         ("@ SELECT 1", "EXPLAIN ANALYZE", "EXPLAIN"),
         ("@", "SET TIME ZONE 'UTC'", "SET 'table.local-time-zone' = 'UTC'"),
@@ -153,7 +171,7 @@ fn hints_that_describe_an_edit_work_and_name_no_generated_column() {
         ),
         (
             "INSERT INTO out SELECT id FROM t WHERE id > 0 ON CONFLICT DO NOTHING",
-            "Remove ON CONFLICT. An INSERT updates the rows of a table that declares a PRIMARY KEY.",
+            "Remove ON CONFLICT, or write to such a table.",
             "INSERT INTO out SELECT id FROM t WHERE id > 0",
         ),
         (

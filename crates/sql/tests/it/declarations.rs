@@ -1,7 +1,8 @@
 //! Tests of the tables and views that are stored in the catalog or in a session, and planned again later.
 
 use weir_sql::{PlanContext, Planned, plan};
-use weir_types::declared::{DeclarationChange, Session};
+use weir_types::declared::{DeclarationChange, ObjectKind, Session};
+use weir_types::materialized::MaterializedTable;
 
 const PASSWORD: &str = "properties.ssl.key.password";
 const TABLE: &str = "CREATE TABLE t (n INT) WITH ('connector' = 'kafka', 'topic' = 't', 'format' = 'json',
@@ -75,4 +76,29 @@ fn a_column_that_an_expression_uses_cannot_be_renamed() {
             format!("line 2, column 22: column {column} cannot be renamed, because {user} uses it")
         );
     }
+}
+
+#[test]
+fn a_materialized_table_records_the_persistent_objects_that_it_depends_on() {
+    let planned = in_shell(&[
+        TABLE,
+        "CREATE TABLE unused LIKE t",
+        "CREATE FUNCTION twice(n INT) RETURNS INT RETURN 2 * n",
+        "CREATE VIEW v AS SELECT twice(n) AS n FROM t",
+        "CREATE TEMPORARY VIEW own AS SELECT n FROM v",
+        "CREATE MATERIALIZED TABLE m AS WITH unused AS (SELECT n FROM own) SELECT n FROM unused",
+    ]);
+    let graph = planned.graph.unwrap();
+    let (_, lineage) = MaterializedTable::lineages(&graph).next().unwrap();
+    assert_eq!((lineage.inputs.join(" "), lineage.functions.join(" ")), ("t v".to_owned(), "twice".to_owned()));
+}
+
+#[test]
+fn one_statement_drops_several_objects() {
+    let planned =
+        in_shell(&[TABLE, "CREATE SCHEMA s", "CREATE TABLE s.u LIKE t", "DROP TABLE IF EXISTS t, s.u, w RESTRICT"]);
+    let dropped = |name: &str| DeclarationChange::Drop { kind: ObjectKind::Table, name: name.to_owned() };
+    assert_eq!(planned.changes, [dropped("s.u"), dropped("t")]);
+    let error = plan(&format!("{TABLE}; DROP TABLE t CASCADE"), &PlanContext::default()).unwrap_err();
+    assert!(error.message.ends_with("cannot be part of a script"), "{error}");
 }

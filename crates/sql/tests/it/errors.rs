@@ -210,23 +210,23 @@ fn changelogs() {
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
 INSERT INTO files SELECT a, COUNT(*) FROM t GROUP BY a;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update changes which is produced by node GroupAggregate(groupBy=[a])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
 INSERT INTO files SELECT 1, COUNT(*) FROM t;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update changes which is produced by node GroupAggregate(groupBy=[])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO files SELECT 1, n FROM totals WHERE a > 5 UNION ALL SELECT a, 7 FROM t;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update changes which is produced by node GroupAggregate(groupBy=[a])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE files (a INT, n BIGINT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO files SELECT CAST(n AS INT), COUNT(a) FROM totals GROUP BY n;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming update and delete changes which is produced by node GroupAggregate(groupBy=[n])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE TABLE stream (a INT, PRIMARY KEY (a) NOT ENFORCED) WITH ('connector' = 'stream-store', 'stream' = 's/t');CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO stream SELECT DISTINCT CAST(n AS INT) FROM totals;
     INVALID_SQL: line 4, column 13: table sink stream doesn't support consuming delete changes which is produced by node GroupAggregate(groupBy=[EXPR$0])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 CREATE VIEW totals AS SELECT a, COUNT(*) AS n, MAX(ts) AS ts FROM t GROUP BY a;
 INSERT INTO out SELECT a, 'x' FROM TABLE(TUMBLE(TABLE totals, DESCRIPTOR(ts), INTERVAL '1' SECOND));
     INVALID_SQL: line 4, column 74: column ts is not a time attribute (It is TIMESTAMP(3), but has no watermark.)
@@ -330,7 +330,7 @@ CREATE TABLE u (a INT);
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'format' = 'json');
     INVALID_SQL: line 3, column 29: connector 'filesystem' needs the option 'path' (a path or URL; source: a file, directory or pattern; sink: a directory)
 CREATE TABLE u (a INT) WITH ('connector' = 'filesystem', 'path' = '/x', 'format' = 'orc'); TABLE u;
-    INVALID_ARGUMENT: line 3, column 84: option 'format' does not take the value 'orc' (It takes one of 'json', 'csv', 'raw', 'avro', 'avro-confluent', 'protobuf', 'debezium-json', 'debezium-avro-confluent', 'canal-json', 'maxwell-json', 'ogg-json', 'parquet'.)
+    INVALID_ARGUMENT: line 3, column 84: option 'format' does not take the value 'orc' (It takes one of 'json', 'csv', 'raw', 'avro', 'avro-confluent', 'avro-registry', 'json-registry', 'proto-registry', 'protobuf', 'debezium-json', 'debezium-avro-confluent', 'canal-json', 'maxwell-json', 'ogg-json', 'parquet'.)
 CREATE TABLE u (a INT) WITH ('connector' = 'nexmark', 'event.num' = '5');
     INVALID_SQL: line 3, column 55: connector 'nexmark' has no option 'event.num'
     hint: Did you mean 'events.num'?

@@ -26,6 +26,8 @@ mod ranks;
 #[cfg(test)]
 mod scripts;
 #[cfg(test)]
+mod table_groups;
+#[cfg(test)]
 mod uids;
 #[cfg(test)]
 mod user_functions;

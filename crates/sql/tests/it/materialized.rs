@@ -1,6 +1,6 @@
 //! Tests the plans of materialized tables, and the edits of their stored scripts.
 
-use weir_sql::{DefinitionText, PlanContext, alter_script, plan};
+use weir_sql::{DefinitionChange, PlanContext, alter_script, plan};
 use weir_types::graph::JobGraph;
 use weir_types::materialized::{MaterializedTable, RowLayout};
 
@@ -73,11 +73,12 @@ fn definitions_that_cannot_be_kept_exact_are_rejected() {
 #[test]
 fn an_edit_replaces_only_its_part_of_one_statement() {
     let script = "-- größer\nCREATE MATERIALIZED VIEW a (x) FRESHNESS = INTERVAL '5' SECOND AS SELECT 1; CREATE MATERIALIZED TABLE b AS SELECT 2 -- end";
-    let query = DefinitionText { query: Some("SELECT 3".to_owned()), ..DefinitionText::default() };
-    assert_eq!(
-        alter_script(script, Vec::new(), "a", Some((query, ""))).unwrap(),
-        script.replace("SELECT 1", "SELECT 3")
-    );
+    let query = DefinitionChange::Query {
+        text: "SELECT 3".to_owned(),
+        database: "default_database".to_owned(),
+        at: (1, 1).into(),
+    };
+    assert_eq!(alter_script(script, Vec::new(), "a", Some(query)).unwrap(), script.replace("SELECT 1", "SELECT 3"));
     assert_eq!(
         alter_script(script, Vec::new(), "b", None).unwrap(),
         script.replace("CREATE MATERIALIZED TABLE b AS SELECT 2 -- end", "")

@@ -408,10 +408,10 @@ INSERT INTO files SELECT a, c FROM t LIMIT a;
     hint: Use an integer literal.
 INSERT INTO files SELECT a, c FROM t ORDER BY a LIMIT 5;
     INVALID_SQL: line 3, column 13: table sink files doesn't support consuming delete changes which is produced by node Rank(partitionBy=[])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 INSERT INTO files SELECT a, SUM(c) OVER (PARTITION BY a ORDER BY c) FROM t;
     INVALID_SQL: line 3, column 13: table sink files doesn't support consuming update changes which is produced by node OverAggregate(partitionBy=[a])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 INSERT INTO files SELECT /*+ STATE_TTL('x' = '1 h') */ a, COUNT(*) FROM t GROUP BY a;
     INVALID_SQL: line 3, column 19: STATE_TTL names x, which this query does not read
     hint: Use the table's name from the FROM clause, or its alias if it has one.

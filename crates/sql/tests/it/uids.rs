@@ -34,6 +34,7 @@ fn uids(script: &str) -> BTreeMap<String, String> {
         OperatorSpec::LookupJoin(lookup) => format!("lookup {}", lookup.table.table),
         OperatorSpec::Pattern(pattern) => format!("pattern by {}", pattern.keys.len()),
         OperatorSpec::Call(_) => "call".to_owned(),
+        OperatorSpec::Conversion(conversion) => conversion.name().to_owned(),
         OperatorSpec::Unnest(_) => "unnest".to_owned(),
         OperatorSpec::Sink(sink) => format!("sink {}", sink.table),
     };

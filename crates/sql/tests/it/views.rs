@@ -1,7 +1,7 @@
 //! Tests the plans of materialized views, which follow PostgreSQL's rules.
 
 use weir_functions::types;
-use weir_sql::{PlanContext, Planned, flink_tables, plan};
+use weir_sql::{PlanContext, Planned, Rules, earlier_rules, plan};
 use weir_types::materialized::MaterializedTable;
 
 const TABLES: &str = "
@@ -19,7 +19,7 @@ fn planned(kind: &str, query: &str, context: &PlanContext) -> weir_types::Result
 fn view(query: &str) -> Planned {
     let planned = planned("VIEW", query, &PlanContext::default()).unwrap_or_else(|error| panic!("{query}: {error}"));
     assert_eq!(planned.warnings, [""; 0], "{query}");
-    assert_eq!(flink_tables(planned.graph.as_ref().unwrap()).count(), 0, "{query}");
+    assert_eq!(earlier_rules(planned.graph.as_ref().unwrap()).count(), 0, "{query}");
     planned
 }
 
@@ -32,17 +32,17 @@ fn columns(planned: &Planned) -> String {
 #[test]
 fn columns_have_the_names_and_types_of_a_query() {
     for (items, expected) in [
-        ("SUM(id), sum(customerId), AVG(id)", "sum BIGINT, sum0 DECIMAL(38, 0), avg DECIMAL(38, 16)"),
+        ("SUM(id), sum(customerId), AVG(id)", "sum BIGINT, sum0 DECIMAL(38, 0), avg NUMERIC"),
         ("sum(price::numeric) AS Spent, round(avg(price), 3)", "spent DECIMAL(38, 2), round DECIMAL(38, 3)"),
         ("price * 1.5, price::numeric(5, 1), NULL AS n", "?column? DECIMAL(38, 3), price DECIMAL(5, 1), n STRING"),
         ("customerId, \"id\" AS \"Id\", note::jsonb -> 'a' AS a", "customerId BIGINT, Id INT, a STRING"),
         ("json_value(note, '$.days[last]' RETURNING DATE) AS d", "d DATE"),
-        ("YEAR(placed) / 2.0 AS half, placed::date", "half DECIMAL(38, 16), placed DATE"),
+        ("YEAR(placed) / 2.0 AS half, placed::date", "half NUMERIC, placed DATE"),
     ] {
         assert_eq!(columns(&view(&format!("SELECT {items} FROM orders"))), expected);
     }
     let union = view("SELECT sum(price) AS n FROM orders UNION ALL SELECT avg(price) FROM orders");
-    assert_eq!(columns(&union), "n DECIMAL(38, 16)");
+    assert_eq!(columns(&union), "n NUMERIC");
 }
 
 #[test]
@@ -77,17 +77,73 @@ fn a_view_that_could_differ_from_its_select_is_rejected_or_has_a_warning() {
         ("placed > date 'today'", "in a materialized view is not supported"),
         ("age(placed, timestamptz '2020-01-01')", "both months and days"),
         ("corr(id, id)", "the aggregate corr in a materialized view"),
+        ("to_char(placed, '%Y')", "a pattern of strftime"),
+        ("array_agg(DISTINCT price / 3)", "this aggregate of quotients"),
+        ("count(DISTINCT ARRAY[price / 3])", "arrays or rows of quotients"),
         ("now() - placed > interval '1 month 1 day'", "this comparison with the current time"),
     ] {
         let result = planned("VIEW", &format!("SELECT {items} FROM orders"), &PlanContext::default());
         let error = result.map(|planned| planned.warnings).expect_err(items);
         assert!(error.message.contains(expected) && error.hint.is_some(), "{items}: {error}");
     }
-    for item in ["id > ALL (1, 2)", "JSON_ARRAYAGG(id)", "JSON_OBJECTAGG(note VALUE id)"] {
-        let of_flink = planned("VIEW", &format!("SELECT {item} AS a FROM orders"), &PlanContext::default()).unwrap();
-        assert!(of_flink.warnings.concat().contains("view v follows Flink's rules"), "{:?}", of_flink.warnings);
-        assert_eq!(flink_tables(&of_flink.graph.unwrap()).collect::<Vec<_>>(), ["v"]);
+}
+
+#[test]
+fn a_form_of_flink_does_not_change_the_rules_of_other_columns() {
+    for item in [
+        "max(id) > ALL (1, 2)",
+        "JSON_ARRAYAGG(id)",
+        "JSON_OBJECTAGG(note VALUE id ABSENT ON NULL)",
+        "JSON_ARRAY(JSON(max(note)))",
+        "JSON_VALUE(max(note), '$..a' RETURNING INT)",
+        "max(placed) + INTERVAL -'1' DAY",
+        "TO_TIMESTAMP(max(note), 'yyyy-MM-dd HH:mm:ss')",
+        "IF(count(*) > 1, avg(id), 0)",
+    ] {
+        let columns = columns(&view(&format!("SELECT avg(id), {item} AS a FROM orders")));
+        assert!(columns.starts_with("avg NUMERIC, a "), "{item}: {columns}");
     }
+    view(
+        "SELECT * FROM orders MATCH_RECOGNIZE (ORDER BY placed MEASURES a.id AS n PATTERN (a b? c) DEFINE b AS b.id > 1)",
+    );
+}
+
+#[test]
+fn only_a_query_without_a_result_falls_back_to_flinks_rules() {
+    let of_flink = planned("VIEW", "SELECT id, LN(0) AS a FROM orders", &PlanContext::default()).unwrap();
+    assert!(of_flink.warnings.concat().contains("view v follows Flink's rules"), "{:?}", of_flink.warnings);
+    assert_eq!(earlier_rules(&of_flink.graph.unwrap()).collect::<Vec<_>>(), [("v".to_owned(), Rules::Flink)]);
+
+    let valid = "SELECT array_agg(DISTINCT price / 3) AS a FROM orders";
+    let error = planned("VIEW", valid, &PlanContext::default()).map(|it| it.warnings).unwrap_err();
+    assert!(error.detail.unwrap().starts_with("CREATE MATERIALIZED TABLE accepts the query"));
+}
+
+#[test]
+fn an_existing_view_keeps_the_early_rules() {
+    let earlier = [("v".to_owned(), Rules::EarlyPostgres)];
+    let context = PlanContext { earlier_rules: earlier.clone().into(), ..PlanContext::default() };
+    let query = "SELECT sum(price / 7), avg(id), from_unixtime(max(customerId)) AS t FROM orders";
+    let existing = planned("VIEW", query, &context).unwrap();
+    assert_eq!(columns(&existing), "sum DECIMAL(38, 16), avg DECIMAL(38, 16), t STRING");
+    assert_eq!(earlier_rules(existing.graph.as_ref().unwrap()).collect::<Vec<_>>(), earlier);
+    assert_eq!(columns(&view(query)), "sum NUMERIC, avg NUMERIC, t TIMESTAMP_LTZ(6)");
+}
+
+#[test]
+fn a_plain_view_has_the_rules_of_its_dialect_or_of_its_reader() {
+    let read = |clause: &str, kind: &str| {
+        let script = format!(
+            "{TABLES} CREATE VIEW means {clause} AS SELECT avg(id) AS mean FROM orders; DROP TABLE orders;
+             CREATE MATERIALIZED {kind} v AS SELECT * FROM means"
+        );
+        plan(&script, &PlanContext::default()).map(|planned| columns(&planned))
+    };
+    assert_eq!(read("", "TABLE").unwrap(), "mean INT");
+    assert_eq!(read("", "VIEW").unwrap(), "mean NUMERIC");
+    assert_eq!(read(weir_sql::POSTGRES_VIEW, "TABLE").unwrap(), "mean DECIMAL(38, 16)");
+    assert_eq!(read(weir_sql::POSTGRES_VIEW, "VIEW").unwrap(), "mean NUMERIC");
+    assert!(read(weir_sql::QUERY_ONLY_VIEW, "VIEW").unwrap_err().message.contains("the query-only view means"));
 }
 
 #[test]
@@ -142,7 +198,7 @@ fn tables_and_existing_views_keep_flinks_rules() {
     );
 
     let context =
-        PlanContext { flink_tables: flink_tables(table.graph.as_ref().unwrap()).collect(), ..Default::default() };
+        PlanContext { earlier_rules: earlier_rules(table.graph.as_ref().unwrap()).collect(), ..Default::default() };
     let existing = planned("VIEW", query, &context).unwrap();
     assert_eq!(existing.graph, table.graph);
     assert!(existing.warnings.concat().contains("view v keeps Flink's rules"), "{:?}", existing.warnings);

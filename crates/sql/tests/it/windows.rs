@@ -415,6 +415,7 @@ SELECT v FROM t GROUP BY ROLLUP (k)
     hint: Add it to GROUP BY, or aggregate it: MAX(…).
 SELECT STDDEV_POP(u) FROM t
     INVALID_SQL: line 3, column 24: STDDEV_POP does not take STRING
+    hint: If its strings are plain numbers, convert it: CAST(u AS DOUBLE).
 SELECT FIRST_VALUE(v, k) FROM t
     UNSUPPORTED: line 3, column 24: FIRST_VALUE with 2 arguments is not supported
     hint: It takes one argument.

@@ -29,6 +29,10 @@ pub const MANIFEST: &str = "manifest.json";
 pub const FORMAT_VERSION: u32 = 1;
 /// The version of a manifest that lists in-flight rows. Releases that would ignore those rows reject it.
 const IN_FLIGHT_VERSION: u32 = 2;
+/// The version of a manifest that lists packed files. Releases that would report those files as missing reject it.
+const PACKS_VERSION: u32 = 3;
+/// The size of the content up to which a manifest is indented for human readers.
+const INDENTED_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of an abort marker. This much of the storage charged to a snapshot is reserved for the marker.
 pub const ABORT_MARKER_BYTES_MAX: u64 = 512;
 /// The maximum size of a manifest file that is accepted.
@@ -312,9 +316,11 @@ fn encode(content: &Content) -> Result<Vec<u8>> {
     let failed =
         |error: serde_json::Error| Error::internal("could not encode a manifest").with_detail(error.to_string());
     let version = match content {
+        Content::Manifest(manifest) if manifest.files().any(|file| file.pack.is_some()) => PACKS_VERSION,
         Content::Manifest(manifest) if manifest.in_flight().is_some() => IN_FLIGHT_VERSION,
         Content::Manifest(_) | Content::Aborted(_) => FORMAT_VERSION,
     };
+    // A reader of a small manifest computes the checksum from its JSON tree, whose fields can be in another order.
     let content = serde_json::to_value(content).map_err(failed)?;
     let compact = serde_json::to_vec(&content).map_err(failed)?;
     if compact.len() as u64 > CONTENT_BYTES_MAX {
@@ -326,6 +332,10 @@ fn encode(content: &Content) -> Result<Vec<u8>> {
             .with_hint("Run the job at a lower parallelism, or split it."));
     }
     let crc = crc32c::crc32c(&compact);
+    if compact.len() > INDENTED_BYTES_MAX {
+        let envelope = format!(r#"{{"weir_snapshot":{version},"crc32c":"{crc:08x}","content":"#);
+        return Ok([envelope.as_bytes(), &compact, b"}\n"].concat());
+    }
     let file = serde_json::json!({
         "weir_snapshot": version,
         "crc32c": format!("{crc:08x}"),
@@ -390,10 +400,10 @@ fn read_large(file: &dyn StoredFile, len: u64, place: &str) -> Result<Content> {
 /// Checks the version of a manifest, and that its content has the checksum `crc`.
 fn check_envelope(file: &Value, crc: u32, place: &str) -> Result<()> {
     match file.get("weir_snapshot").and_then(Value::as_u64) {
-        Some(version) if [FORMAT_VERSION, IN_FLIGHT_VERSION].map(u64::from).contains(&version) => {}
+        Some(version) if (u64::from(FORMAT_VERSION)..=u64::from(PACKS_VERSION)).contains(&version) => {}
         Some(version) => {
             return Err(Error::new(Code::Unsupported, format!("{place} has format version {version}")).with_hint(
-                format!("This version of Weir reads format versions {FORMAT_VERSION} and {IN_FLIGHT_VERSION}."),
+                format!("This version of Weir reads format versions {FORMAT_VERSION} to {PACKS_VERSION}."),
             ));
         }
         None => return Err(damaged(place, "it has no format version".to_owned())),

@@ -14,7 +14,7 @@ use weir_types::snapshot::{StateBlock, StateFile};
 use weir_types::{Error, Result};
 
 use crate::format::file::{decode_block, read_block, read_schema};
-use crate::snapshot::store::{SnapshotStore, StoredFile};
+use crate::snapshot::store::{SnapshotStore, StoredFile, describe_file, open_file, prefetch_range};
 use crate::tables::values::arrow_error;
 
 /// The size up to which a remote file is fetched with one request.
@@ -25,12 +25,12 @@ const PREFETCH_BLOCKS: usize = 6;
 /// Announces the reads that open `file`, and that of `block`.
 pub(crate) fn prefetch_file(store: &dyn SnapshotStore, file: &StateFile, block: Option<&StateBlock>) {
     if file.bytes <= WHOLE_FILE_BYTES_MAX {
-        return store.prefetch(&file.path, 0..file.bytes);
+        return prefetch_range(store, file, 0..file.bytes);
     }
     let header = file.blocks.first().map(|first| 0..first.offset);
     let footer = file.blocks.last().map(|last| byte_range(last).end..file.bytes);
     for range in [header, footer, block.map(byte_range)].into_iter().flatten() {
-        store.prefetch(&file.path, range);
+        prefetch_range(store, file, range);
     }
 }
 
@@ -76,9 +76,9 @@ impl FileReader {
     /// # Errors
     /// `NOT_FOUND`, `CORRUPT`, `UNSUPPORTED` for a newer format, `IO`.
     pub fn open(store: &dyn SnapshotStore, file: &StateFile) -> Result<Self> {
-        let name = store.describe(&file.path);
+        let name = describe_file(store, file);
         prefetch_file(store, file, None);
-        let stored = store.open(&file.path)?;
+        let stored = open_file(store, file)?;
         let schema = read_schema(stored.as_ref(), &name, file)?;
         let decoder = FileDecoder::new(Arc::clone(&schema), MetadataVersion::V5);
         Ok(Self { stored, name, blocks: file.blocks.clone(), whole: Arc::clone(&schema), schema, decoder })

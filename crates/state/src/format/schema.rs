@@ -110,6 +110,7 @@ pub fn operator_tables(graph: &JobGraph, operator: &Operator) -> Option<Vec<(Str
         | OperatorSpec::LocalAggregate(_)
         | OperatorSpec::LookupJoin(_)
         | OperatorSpec::Unnest(_)
+        | OperatorSpec::Conversion(_)
         | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return None,
     })

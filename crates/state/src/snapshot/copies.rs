@@ -188,7 +188,7 @@ impl LocalCopies {
         let mut jobs = self.lock();
         let Some(job) = jobs.get_mut(part.subtask.job.as_str()) else { return };
         let files = part.operators.iter().flat_map(|operator| &operator.files);
-        let here: Vec<PathBuf> = files.map(|file| below(part.snapshot.as_str(), &file.path)).collect();
+        let here: Vec<PathBuf> = files.map(|file| below(part.snapshot.as_str(), file.object_path())).collect();
         let here = here.into_iter().filter(|path| job.files.contains_key(path));
         // Savepoints are never copied. A checkpoint is recorded even if it has no copies, so that older ones get
         // deleted.

@@ -7,6 +7,7 @@ pub(crate) mod expired;
 pub(crate) mod gather;
 pub(crate) mod horizon;
 pub mod merge;
+pub mod pack;
 pub mod restore;
 pub(crate) mod row_writer;
 pub mod runs;

@@ -20,13 +20,19 @@
 //! as many rows as the table has. A file that a checkpoint no longer needs stays in storage until the checkpoints that
 //! need it are retired.
 //!
+//! A small table in a pack is cheaper to write than to keep in many files, which every manifest lists and every restore
+//! and merge must read. When it changes, it is written in full if its later runs are as large as the first, or if they
+//! are due for merging.
+//!
 //! A failed merge does not fail its checkpoint. If memory or disk space was insufficient, or a bucket was unavailable,
 //! the runs stay unchanged and the next checkpoint tries again. The table is written in full once [`UNMERGED_MAX`] runs
 //! of level 0 have accumulated, and after any other error, because such an error suggests that a run is unreadable.
 
+mod restored;
+
 use std::collections::BTreeMap;
 
-use arrow::datatypes::Field;
+use arrow::datatypes::{Field, SchemaRef};
 use weir_types::snapshot::{SHARED_PREFIX, StateFile};
 use weir_types::{Code, Error, Result};
 
@@ -43,6 +49,8 @@ use crate::tables::memory::Memory;
 pub const FAN_OUT: usize = 16;
 /// The maximum number of level-0 runs that a table accumulates while its merges fail.
 pub const UNMERGED_MAX: usize = 2 * FAN_OUT;
+/// The size of the last full write up to which a table is small.
+const SMALL_TABLE_BYTES: u64 = 256 << 10;
 /// The part of a file's name that marks tombstones for single rows.
 pub(crate) const GONE: &str = ".gone";
 /// The part of a file's name that marks tombstones for all rows of a key hash.
@@ -52,7 +60,11 @@ const WHOLE: u32 = u32::MAX;
 
 /// The runs of all tables of one operator in one subtask, as of a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Runs(Tables);
+pub struct Runs {
+    tables: Tables,
+    /// The schemas of the files that an earlier attempt has written. The operator may now have other columns.
+    schemas: BTreeMap<String, SchemaRef>,
+}
 
 /// Runs by the name of their table.
 type Tables = BTreeMap<String, Vec<Run>>;
@@ -73,6 +85,17 @@ impl Run {
         self.erased.iter().chain(&self.gone).chain(&self.rows)
     }
 
+    /// Returns the files as a manifest lists them, from which [`Runs::restored`] can rebuild the run.
+    fn listed_files(&self) -> impl Iterator<Item = StateFile> {
+        let erased = self.erased.iter().map(|file| StateFile { erases: true, ..file.clone() });
+        let others = self.gone.iter().chain(&self.rows).cloned();
+        erased.chain(others).map(|file| StateFile { level: Some(self.level), ..file })
+    }
+
+    fn bytes(&self) -> u64 {
+        self.files().map(|file| file.bytes).sum()
+    }
+
     fn len(&self) -> u64 {
         self.files().map(|file| file.rows).sum()
     }
@@ -86,12 +109,28 @@ impl Runs {
     /// Returns all files. Those of a table are in snapshot order, in which later files replace the rows of earlier
     /// ones.
     pub fn files(&self) -> Vec<StateFile> {
-        self.0.values().flatten().flat_map(Run::files).cloned().collect()
+        self.tables.values().flatten().flat_map(Run::listed_files).collect()
+    }
+
+    /// Returns all files, so that the caller can record their places in packs.
+    pub fn files_mut(&mut self) -> impl Iterator<Item = &mut StateFile> {
+        let runs = self.tables.values_mut().flatten();
+        runs.flat_map(|run| run.erased.iter_mut().chain(&mut run.gone).chain(&mut run.rows))
     }
 
     /// Returns the number of runs of a table.
     pub fn of_table(&self, table: &str) -> usize {
-        self.0.get(table).map_or(0, Vec::len)
+        self.tables.get(table).map_or(0, Vec::len)
+    }
+
+    /// Returns whether there are runs, and none of `tables` has to replace them with a full write.
+    pub fn can_extend(&self, tables: &[FrozenTable]) -> bool {
+        let extends = |table: &FrozenTable| table.changes.is_some() && self.has_columns_of(table);
+        !self.tables.is_empty() && tables.iter().all(|table| self.of_table(&table.name) == 0 || extends(table))
+    }
+
+    fn has_columns_of(&self, table: &FrozenTable) -> bool {
+        self.schemas.get(&table.name).is_none_or(|stored| stored.fields() == table.schema().fields())
     }
 }
 
@@ -132,6 +171,37 @@ pub fn write_increment(
     Writer::new(store, prefix, wanted).increment(|writer| writer.write(tables, base))
 }
 
+/// Writes an incremental checkpoint of an operator that has not yet restored all rows of `base`. It only adds runs,
+/// because `tables` lack the other rows.
+///
+/// # Errors
+/// The errors of [`write_increment`], and `INTERNAL` unless [`Runs::can_extend`] holds.
+pub fn write_partial_increment(
+    tables: Vec<FrozenTable>,
+    base: &Runs,
+    store: &dyn SnapshotStore,
+    prefix: &str,
+    wanted: &dyn Fn() -> bool,
+) -> Result<Increment> {
+    if !base.can_extend(&tables) {
+        return Err(Error::internal("the changes of partly restored state are unknown"));
+    }
+    let mut increment = Writer::new(store, prefix, wanted).increment(|writer| {
+        let mut all = base.tables.clone();
+        for mut table in tables {
+            let runs = all.entry(table.name.clone()).or_default();
+            runs.extend(match table.changes.take().filter(|_| !runs.is_empty()) {
+                Some(changes) => writer.write_changes(&table, &Surveyed::of(changes))?,
+                None => writer.write_whole(&table)?,
+            });
+        }
+        Ok(all)
+    })?;
+    // The operator may have had no rows of some tables yet, so that their columns are still to be compared.
+    increment.runs.schemas.clone_from(&base.schemas);
+    Ok(increment)
+}
+
 /// Writes an incremental checkpoint of spilled tables, like [`write_increment`].
 ///
 /// # Errors
@@ -160,6 +230,23 @@ struct Writer<'a> {
     merge_failures: Vec<Error>,
 }
 
+/// The changes of a table, with their numbers of rows.
+struct Surveyed {
+    changes: TableChanges,
+    rows: Stretch,
+    gone: Option<Stretch>,
+}
+
+impl Surveyed {
+    fn of(changes: TableChanges) -> Self {
+        Self { rows: survey(&changes.rows), gone: changes.gone.as_ref().map(|gone| survey(&gone.rows)), changes }
+    }
+
+    fn len(&self) -> u64 {
+        (self.rows.rows + self.gone.map_or(0, |gone| gone.rows)) as u64
+    }
+}
+
 /// How to write a table after the attempt to merge its runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Plan {
@@ -182,7 +269,7 @@ impl<'a> Writer<'a> {
                 self.store.flush()?;
             }
             all.retain(|_, runs| !runs.is_empty());
-            Ok(Runs(all))
+            Ok(Runs { tables: all, schemas: BTreeMap::new() })
         });
         match written {
             Ok(runs) => Ok(Increment { runs, written: self.written, merge_failures: self.merge_failures }),
@@ -199,7 +286,7 @@ impl<'a> Writer<'a> {
         for table in tables {
             check_wanted(self.wanted)?;
             let name = table.name.clone();
-            let before = base.0.get(&name).cloned().unwrap_or_default();
+            let before = base.tables.get(&name).filter(|_| base.has_columns_of(&table)).cloned().unwrap_or_default();
             all.insert(name, self.write_table(table, before)?);
         }
         Ok(all)
@@ -210,7 +297,7 @@ impl<'a> Writer<'a> {
         let mut all = Tables::new();
         let before_merges = self.written.len();
         for name in spilled.table_names() {
-            let mut runs = base.0.get(name).filter(|_| spilled.knows_changes()).cloned().unwrap_or_default();
+            let mut runs = base.tables.get(name).filter(|_| spilled.knows_changes()).cloned().unwrap_or_default();
             if self.merge_due(&mut runs, name, spilled.memory())? == Plan::WriteWhole {
                 return self.rewrite_spilled(spilled, before_merges);
             }
@@ -244,28 +331,42 @@ impl<'a> Writer<'a> {
 
     fn write_table(&mut self, mut table: FrozenTable, before: Vec<Run>) -> Result<Vec<Run>> {
         let mut runs = unexpired(before, table.live_from);
-        if let Some(TableChanges { live, rows, gone }) = table.changes.take().filter(|_| !runs.is_empty()) {
-            let changed = survey(&rows);
-            let gone = gone.map(|gone| (survey(&gone.rows), gone));
-            let added = changed.rows + gone.as_ref().map_or(0, |(all, _)| all.rows);
-            let is_compact = runs.iter().map(Run::len).sum::<u64>() + (added as u64) < live.saturating_mul(2);
-            if is_compact && self.merge_due(&mut runs, &table.name, &table.memory)? == Plan::AddRun {
-                let gone = match gone {
-                    None => None,
-                    Some((all, gone)) => {
-                        let written =
-                            self.write_file(GONE, &table.name, &gone.columns, (&gone.rows, all), &table.memory)?;
-                        written.map(|file| self.tombstones(file))
-                    }
-                };
-                let rows = self.write_file("", &table.name, &table.columns, (&rows, changed), &table.memory)?;
-                runs.extend(Some(Run { level: 0, erased: None, gone, rows }).filter(|run| !run.is_empty()));
+        if let Some(changes) = table.changes.take().filter(|_| !runs.is_empty()).map(Surveyed::of) {
+            let is_compact =
+                runs.iter().map(Run::len).sum::<u64>() + changes.len() < changes.changes.live.saturating_mul(2);
+            let plan = match is_fragmented(&runs) {
+                _ if !is_compact => Plan::WriteWhole,
+                true if changes.len() > 0 => Plan::WriteWhole,
+                true => Plan::AddRun,
+                false => self.merge_due(&mut runs, &table.name, &table.memory)?,
+            };
+            if plan == Plan::AddRun {
+                runs.extend(self.write_changes(&table, &changes)?);
                 return Ok(runs);
             }
         }
+        Ok(self.write_whole(&table)?.into_iter().collect())
+    }
+
+    /// Writes the run with the changes of `table`, if there are any.
+    fn write_changes(&mut self, table: &FrozenTable, surveyed: &Surveyed) -> Result<Option<Run>> {
+        let Surveyed { changes, rows, gone } = surveyed;
+        let gone = match changes.gone.as_ref().zip(*gone) {
+            None => None,
+            Some((gone, all)) => {
+                let written = self.write_file(GONE, &table.name, &gone.columns, (&gone.rows, all), &table.memory)?;
+                written.map(|file| self.tombstones(file))
+            }
+        };
+        let rows = self.write_file("", &table.name, &table.columns, (&changes.rows, *rows), &table.memory)?;
+        Ok(Some(Run { level: 0, erased: None, gone, rows }).filter(|run| !run.is_empty()))
+    }
+
+    /// Writes the run with all rows of `table`, if there are any.
+    fn write_whole(&mut self, table: &FrozenTable) -> Result<Option<Run>> {
         let rows =
             self.write_file("", &table.name, &table.columns, (&table.rows, survey(&table.rows)), &table.memory)?;
-        Ok(rows.map(|file| Run { level: WHOLE, erased: None, gone: None, rows: Some(file) }).into_iter().collect())
+        Ok(rows.map(|file| Run { level: WHOLE, erased: None, gone: None, rows: Some(file) }))
     }
 
     fn write_file(
@@ -320,6 +421,14 @@ impl<'a> Writer<'a> {
             }
         }
     }
+}
+
+/// Returns whether the runs are those of a small table that should be written in full with its next change.
+fn is_fragmented(runs: &[Run]) -> bool {
+    let Some((first, later)) = runs.split_first() else { return false };
+    let is_packed = first.files().all(|file| file.pack.is_some());
+    let is_small = first.level == WHOLE && is_packed && first.bytes() <= SMALL_TABLE_BYTES;
+    is_small && (later.iter().map(Run::bytes).sum::<u64>() >= first.bytes() || due(runs).is_some())
 }
 
 /// Drops the files whose segments are all below `live_from`, and records that bound on files that are partly below it.

@@ -16,6 +16,7 @@ mod bucket;
 mod directory;
 mod local;
 mod read_ahead;
+mod slice;
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -30,6 +31,7 @@ use weir_types::{Code, Error, Result};
 pub use bucket::{BucketDirectory, upload_target};
 pub use directory::{Kind, SnapshotDirectory, Usage, open_directory};
 pub use local::LocalDirectory;
+pub(crate) use slice::{describe_file, open_file, prefetch_range};
 pub use weir_storage::Created;
 
 /// The name of the directory for files that several snapshots refer to. It is a sibling of the snapshot directories.
@@ -175,7 +177,7 @@ fn missing_file(file: impl Display) -> Error {
 }
 
 /// Checks that a file of length `len` has `bytes` bytes at `offset`.
-fn check_range(file: impl Display, len: u64, offset: u64, bytes: usize) -> Result<()> {
+pub(crate) fn check_range(file: impl Display, len: u64, offset: u64, bytes: usize) -> Result<()> {
     let end = offset.saturating_add(bytes as u64);
     if end <= len {
         return Ok(());

@@ -13,7 +13,7 @@ use weir_types::{Code, Error, Result};
 use crate::format::file::{corrupt, read_block};
 use crate::format::manifest::{MANIFEST, Manifest, read_manifest};
 use crate::format::reader::FileReader;
-use crate::snapshot::store::SnapshotStore;
+use crate::snapshot::store::{SnapshotStore, describe_file, open_file};
 
 /// The maximum number of findings that a report lists. Further ones are only counted.
 const LISTED_MAX: usize = 1_000;
@@ -127,7 +127,7 @@ pub fn first_damage(store: &dyn SnapshotStore, manifest: Manifest, operator: &Op
 }
 
 fn foreign(store: &dyn SnapshotStore, manifest: &Manifest) -> Result<Vec<String>> {
-    let known: BTreeSet<&str> = manifest.files().map(|file| file.path.as_str()).collect();
+    let known: BTreeSet<&str> = manifest.files().map(StateFile::object_path).collect();
     Ok(store.list()?.into_iter().filter(|name| name != MANIFEST && !known.contains(name.as_str())).collect())
 }
 
@@ -148,11 +148,11 @@ fn verify_file(
     let rows = file.blocks.iter().fold(0_u64, |rows, block| rows.saturating_add(block.rows));
     if rows != file.rows {
         let detail = format!("the manifest says {} rows, its blocks have {rows}", file.rows);
-        report.add(file, corrupt(&store.describe(&file.path), 0).with_detail(detail))?;
+        report.add(file, corrupt(reader.name(), 0).with_detail(detail))?;
     }
     for (index, block) in file.blocks.iter().enumerate() {
         reader.prefetch(index + 1, KeyRange::FULL);
-        match reader.read(index).and_then(|batch| check_hashes(batch.column(0), &store.describe(&file.path), block)) {
+        match reader.read(index).and_then(|batch| check_hashes(batch.column(0), reader.name(), block)) {
             Ok(()) => {
                 report.blocks_whole += 1;
                 report.rows += block.rows;
@@ -175,8 +175,8 @@ fn verify_blocks_alone(
     report: &mut Report,
     progress: &mut dyn FnMut(u64),
 ) -> Result<()> {
-    let Ok(stored) = store.open(&file.path) else { return Ok(()) };
-    let name = store.describe(&file.path);
+    let Ok(stored) = open_file(store, file) else { return Ok(()) };
+    let name = describe_file(store, file);
     for block in &file.blocks {
         match read_block(stored.as_ref(), &name, block) {
             Ok(_) => report.blocks_whole += 1,

@@ -50,6 +50,11 @@ impl StoredTables {
         Ok(Self { directory: directory.to_owned(), parts: parts.into(), schemas })
     }
 
+    /// Returns the schema of each table that has rows.
+    pub fn schemas(&self) -> &BTreeMap<String, SchemaRef> {
+        &self.schemas
+    }
+
     /// Adopts the column names that the operator now uses for `table`. Returns `false` if the operator's columns differ
     /// from the snapshot's, for example because a TTL was added. In that case one snapshot cannot contain files of both
     /// schemas.

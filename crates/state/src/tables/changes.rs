@@ -13,7 +13,8 @@ pub enum Since {
     /// No baseline: all rows count as changed.
     #[default]
     Start,
-    /// The state at the previous freeze, whose checkpoint has completed and is the base of this one.
+    /// The state at the previous freeze, whose checkpoint has completed and is the base of this one. Before the first
+    /// freeze, it is the restored state.
     LastFreeze,
     /// The same baseline as for the previous freeze, whose snapshot is not used as a base.
     SameAsLast,
@@ -99,6 +100,10 @@ impl Changes {
     #[inline]
     pub(crate) fn mark(&mut self, slot: u32) {
         self.fresh.set(slot);
+    }
+
+    pub(crate) fn unmark(&mut self, slot: u32) {
+        self.fresh.clear(slot);
     }
 
     /// Returns the changed slots, or `None` if all slots count as changed. An unchanged slot costs only one bit.

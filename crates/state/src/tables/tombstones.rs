@@ -48,11 +48,16 @@ impl Tombstones {
             return Ok(());
         }
         if self.fresh.len() >= rows.max(KEYS_KEPT) {
-            self.fresh = self.fresh.emptied();
-            self.fresh_complete = false;
+            self.give_up();
             return Ok(());
         }
         add(&mut self.fresh)
+    }
+
+    /// Marks the set as incomplete, so that the table is written in full until a checkpoint has completed.
+    pub(crate) fn give_up(&mut self) {
+        self.fresh = self.fresh.emptied();
+        self.fresh_complete = false;
     }
 
     /// Returns the removed keys, and whether that list is complete.

@@ -396,7 +396,7 @@ fn a_large_manifest_reads_back_piece_by_piece_and_damage_in_it_is_found() {
     };
     assert_eq!(code(&text.replace("SELECT", "SELECt")), Code::Corrupt);
     assert_eq!(code(&text[..text.len() - 100]), Code::Corrupt);
-    assert_eq!(code(&text.replace("\"weir_snapshot\": 1", "\"weir_snapshot\": 3")), Code::Unsupported);
+    assert_eq!(code(&text.replace("\"weir_snapshot\":1", "\"weir_snapshot\":4")), Code::Unsupported);
     fs::write(&path, "").unwrap();
     fs::File::options().write(true).open(&path).unwrap().set_len(1 << 30).unwrap();
     assert_eq!(

@@ -16,6 +16,8 @@ pub struct OptionSpec {
     /// Whether the value is a credential, which is never displayed. It can also be given by reference, as
     /// `'secret:env:NAME'` or `'secret:file:PATH'`.
     pub secret: bool,
+    /// Whether the value can be given by reference, which is true of every secret.
+    pub accepts_reference: bool,
     /// The consequence of changing the value.
     pub effect: OptionEffect,
     /// The value that has the same meaning as omitting the option. Only comparisons of tables use it.
@@ -25,7 +27,8 @@ pub struct OptionSpec {
 impl OptionSpec {
     /// Defines an option that may be omitted.
     pub const fn optional(key: &'static str, kind: OptionKind, doc: &'static str) -> Self {
-        Self { key, kind, required: false, doc, secret: false, effect: OptionEffect::Rows, default: None }
+        let effect = OptionEffect::Rows;
+        Self { key, kind, required: false, doc, secret: false, accepts_reference: false, effect, default: None }
     }
 
     /// Defines a mandatory option.
@@ -35,7 +38,13 @@ impl OptionSpec {
 
     /// Defines an optional string option whose value is a secret.
     pub const fn secret(key: &'static str, doc: &'static str) -> Self {
-        Self { secret: true, effect: OptionEffect::Operation, ..Self::optional(key, OptionKind::Text, doc) }
+        Self { secret: true, effect: OptionEffect::Operation, ..Self::optional(key, OptionKind::Text, doc).or_secret() }
+    }
+
+    /// Lets an option that contains a credential only in some tables, such as a URL, refer to a secret.
+    #[must_use]
+    pub const fn or_secret(self) -> Self {
+        Self { accepts_reference: true, ..self }
     }
 
     /// States the option's effect. Without this, every option but a secret is assumed to affect the rows.

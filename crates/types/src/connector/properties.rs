@@ -2,30 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::settings::{HALTED, RETRACTS_BY_KEY, SettingPurpose};
 use super::{MASK, SECRET};
 use crate::graph::ConnectorSpec;
-
-/// The options that belong to a login although they are not secret: the user, and the place of named secrets.
-const LOGIN_OPTIONS: [&str; 3] = ["username", "$namespace", "$secrets"];
-
-/// The options that the planner and the JobManager add only to restrict access or to speed up a scan.
-const INTERNAL_HINTS: [&str; 9] = [
-    "$declared-fields",
-    "$hosts",
-    "$identity",
-    "$namespace",
-    "$roots",
-    "$row-filter",
-    "$row-groups",
-    "$secrets",
-    "$source-types",
-];
-
-/// The internal option of a [halted](ConnectorSpec::is_halted) source.
-const HALTED: &str = "$halted";
-
-/// The internal option of a source that [retracts by key](ConnectorSpec::retracts_by_key).
-const RETRACTS_BY_KEY: &str = "$retracts-by-key";
 
 /// The ability of a source to give a second reader the rows that the first one has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,9 +58,8 @@ impl ConnectorSpec {
         match descriptor.option(key).map(|option| self.kind.effect(self, option)) {
             Some(OptionEffect::Rows) if is_of_key_format => OptionEffect::Key,
             Some(effect) => effect,
-            None if [HALTED, RETRACTS_BY_KEY, crate::graph::SinkSpec::DROPPED_NULLS].contains(&key)
-                || INTERNAL_HINTS.contains(&key) =>
-            {
+            None if key == crate::graph::SinkSpec::DROPPED_NULLS => OptionEffect::Operation,
+            None if SettingPurpose::of(key).is_some_and(|purpose| purpose != SettingPurpose::Rows) => {
                 OptionEffect::Operation
             }
             None => OptionEffect::Rows,
@@ -90,23 +68,22 @@ impl ConnectorSpec {
 
     /// Returns whether a source stays at its position without reading, until a resync replaces it with a new copy.
     pub fn is_halted(&self) -> bool {
-        self.options.contains_key(HALTED)
+        self.has(&HALTED)
     }
 
     /// Halts a source, or lets it read again.
     pub fn set_halted(&mut self, is_halted: bool) {
-        self.options.remove(HALTED);
-        self.options.extend(is_halted.then(|| (HALTED.to_owned(), "true".to_owned())));
+        if is_halted { self.set(&HALTED, &()) } else { self.unset(&HALTED) }
     }
 
     /// Returns whether a source's retractions may have any value outside their key, because no consumer depends on it.
     pub fn retracts_by_key(&self) -> bool {
-        self.options.contains_key(RETRACTS_BY_KEY)
+        self.has(&RETRACTS_BY_KEY)
     }
 
     /// Lets a source [retract by key](Self::retracts_by_key).
     pub fn set_retracts_by_key(&mut self) {
-        self.options.insert(RETRACTS_BY_KEY.to_owned(), "true".to_owned());
+        self.set(&RETRACTS_BY_KEY, &());
     }
 
     /// Returns the options that have one of these effects. Their values can contain credentials.
@@ -117,8 +94,12 @@ impl ConnectorSpec {
 
     /// Returns this table with the credentials of `other`, or `None` if it has them already.
     pub fn with_login_of(&self, other: &Self) -> Option<Self> {
-        let is_login =
-            |(key, value): &(&str, &str)| LOGIN_OPTIONS.contains(key) || *value == MASK || value.starts_with(SECRET);
+        let is_login = |(key, value): &(&str, &str)| {
+            *key == "username"
+                || SettingPurpose::of(key) == Some(SettingPurpose::Login)
+                || *value == MASK
+                || value.starts_with(SECRET)
+        };
         let mut table = self.clone();
         for (key, _) in self.shown().into_iter().chain(other.shown()).filter(is_login) {
             table.options.remove(key);

@@ -131,6 +131,7 @@ impl JobGraph {
         while let Some(id) = pending.pop() {
             let passes_retractions = match self.operator(id).map(|operator| &operator.spec) {
                 Some(OperatorSpec::Source(source)) if !source.connector.brings().is_inserts() => return true,
+                Some(OperatorSpec::Conversion(conversion)) if !conversion.changelog().is_inserts() => return true,
                 Some(OperatorSpec::Rank(rank)) => rank.is_newest() || rank.passes_all_rows(),
                 Some(
                     OperatorSpec::Calc(_)

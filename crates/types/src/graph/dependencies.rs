@@ -22,15 +22,26 @@ impl OperatorSpec {
 impl JobGraph {
     /// Returns the operators that receive the results of `start`, directly or indirectly, in the order of the graph.
     pub fn downstream(&self, start: OperatorId) -> Vec<&Operator> {
-        let mut reached = BTreeSet::from([start]);
-        let mut found = Vec::new();
-        for operator in &self.operators {
-            if self.inputs(operator.id).any(|edge| edge.output != Output::DeadLetters && reached.contains(&edge.from)) {
-                reached.insert(operator.id);
-                found.push(operator);
-            }
+        self.reachable(start, |id| {
+            self.outputs(id).filter(|edge| edge.output != Output::DeadLetters).map(|edge| edge.to).collect()
+        })
+    }
+
+    /// Returns `end` and the operators whose rows can reach it, in the order of the graph.
+    pub fn ending_in(&self, end: OperatorId) -> Vec<&Operator> {
+        let mut operators = self.reachable(end, |id| self.inputs(id).map(|edge| edge.from).collect());
+        operators.extend(self.operator(end));
+        operators
+    }
+
+    fn reachable(&self, start: OperatorId, neighbors: impl Fn(OperatorId) -> Vec<OperatorId>) -> Vec<&Operator> {
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![start];
+        while let Some(id) = pending.pop() {
+            pending.extend(neighbors(id).into_iter().filter(|neighbor| reached.insert(*neighbor)));
         }
-        found
+        let positions: BTreeSet<usize> = reached.into_iter().filter_map(|id| self.position(id)).collect();
+        positions.into_iter().map(|position| &self.operators[position]).collect()
     }
 
     /// Returns whether the operator forgets state whose results stay valid, by a TTL or a [key bound](super::KeyBound).

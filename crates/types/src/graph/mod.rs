@@ -12,8 +12,10 @@ mod aggregate;
 mod calc;
 mod call;
 mod chain;
+mod conversion;
 mod dependencies;
 mod each;
+mod edges;
 mod error_handling;
 mod expiry_rules;
 mod former_steps;
@@ -42,7 +44,9 @@ pub use aggregate::{AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalA
 pub use calc::{CalcSpec, ScalarExpr};
 pub use call::{CallRound, CallSpec, FunctionCall};
 pub use chain::Chain;
+pub use conversion::{CHANGE_KINDS, ChangeConversion};
 pub use each::{LookupJoinSpec, UnnestSpec};
+pub use edges::Edges;
 pub use error_handling::ErrorTable;
 pub use expiry_rules::{ExpiryRules, InputRules, KeyBound};
 pub use former_steps::FormerStep;
@@ -68,7 +72,7 @@ pub struct JobGraph {
     /// The operators, in topological order.
     pub operators: Vec<Operator>,
     /// The edges along which rows flow.
-    pub edges: Vec<Edge>,
+    pub edges: Edges,
     /// The version of the scalar expressions' encoding, for example `datafusion-proto 55`.
     pub expression_version: String,
 }
@@ -117,6 +121,8 @@ pub enum OperatorSpec {
     LookupJoin(Box<LookupJoinSpec>),
     /// Emits one row for each element of an array or map.
     Unnest(UnnestSpec),
+    /// Converts between changes and rows that describe them.
+    Conversion(ChangeConversion),
     /// Calls user-defined functions.
     Call(CallSpec),
     /// Writes a table.
@@ -150,6 +156,7 @@ impl OperatorSpec {
             | OperatorSpec::TemporalFilter(_)
             | OperatorSpec::LookupJoin(_)
             | OperatorSpec::Unnest(_)
+            | OperatorSpec::Conversion(_)
             | OperatorSpec::Call(_)
             | OperatorSpec::Sink(_) => 1,
             OperatorSpec::Join(_) => 2,
@@ -205,9 +212,16 @@ pub enum Exchange {
 impl JobGraph {
     /// The operator with this id.
     pub fn operator(&self, id: OperatorId) -> Option<&Operator> {
+        self.position(id).map(|position| &self.operators[position])
+    }
+
+    fn position(&self, id: OperatorId) -> Option<usize> {
         // Fast path: the planner numbers operators by their index.
-        let placed = self.operators.get(id.0 as usize).filter(|operator| operator.id == id);
-        placed.or_else(|| self.operators.iter().find(|operator| operator.id == id))
+        let index = id.0 as usize;
+        if self.operators.get(index).is_some_and(|operator| operator.id == id) {
+            return Some(index);
+        }
+        self.operators.iter().position(|operator| operator.id == id)
     }
 
     /// Returns whether the job sends its results to a client instead of writing to a declared table.
@@ -237,7 +251,7 @@ impl JobGraph {
 
     /// Returns an operator's incoming edges, including chained ones.
     pub fn inputs(&self, id: OperatorId) -> impl Iterator<Item = &Edge> {
-        self.edges.iter().filter(move |edge| edge.to == id)
+        self.edges.incoming(id)
     }
 
     /// Returns the incoming edges of every operator that has any, in one pass.
@@ -249,7 +263,7 @@ impl JobGraph {
 
     /// Returns an operator's outgoing edges, including chained ones.
     pub fn outputs(&self, id: OperatorId) -> impl Iterator<Item = &Edge> {
-        self.edges.iter().filter(move |edge| edge.from == id)
+        self.edges.outgoing(id)
     }
 
     /// Returns the schema of the rows on `edge`.
@@ -275,11 +289,18 @@ impl JobGraph {
 
     /// Returns the changelog mode of every operator, in one pass.
     pub fn changelog_of_each(&self) -> BTreeMap<OperatorId, Changelog> {
-        let inputs = self.inputs_of_each();
+        self.changelogs_of(&self.operators)
+    }
+
+    /// Returns the changelog modes of operators that are in the order of the graph, and include all of their inputs.
+    pub fn changelogs_of<'g>(
+        &self,
+        operators: impl IntoIterator<Item = &'g Operator>,
+    ) -> BTreeMap<OperatorId, Changelog> {
         let mut all = BTreeMap::new();
-        for Operator { id, .. } in &self.operators {
+        for Operator { id, .. } in operators {
             let of = |from| all.get(&from).copied().unwrap_or(Changelog::INSERTS);
-            let changelog = self.changelog_behind(*id, inputs.get(id).into_iter().flatten().copied(), of);
+            let changelog = self.changelog_behind(*id, self.inputs(*id), of);
             all.insert(*id, changelog);
         }
         all
@@ -315,6 +336,7 @@ impl JobGraph {
                 | OperatorSpec::Sink(_),
             ) => input(),
             Some(OperatorSpec::GroupAggregate(group)) => group.changelog(),
+            Some(OperatorSpec::Conversion(conversion)) => conversion.changelog(),
             Some(OperatorSpec::Rank(rank)) => rank.changelog(),
             Some(OperatorSpec::Over(over)) => over.changelog(),
             Some(OperatorSpec::TemporalFilter(_)) => Changelog { delete: true, ..Changelog::INSERTS },

@@ -102,6 +102,9 @@ pub struct JobOptions {
     /// planning the script again, and have no effect on the running job.
     #[serde(skip)]
     pub overrides: BTreeMap<String, String>,
+    /// The name of the group of materialized tables that the job maintains, if it is the job of a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table_group: Option<String>,
     /// All other settings, which individual operators can interpret.
     pub other: BTreeMap<String, String>,
 }
@@ -215,6 +218,7 @@ impl Default for JobOptions {
             state_migrations: StateMigrations::new(),
             functions: JobFunctions::new(),
             overrides: BTreeMap::new(),
+            table_group: None,
             other: BTreeMap::new(),
         }
     }

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::ConnectorSpec;
 use super::validate::Columns;
 use crate::error::{Error, Result};
+use crate::materialized::TableLineage;
 
 /// Writes a table.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -22,6 +23,9 @@ pub struct SinkSpec {
     pub primary_key: Vec<usize>,
     /// Whether the input has `-U` rows only for the sink's undo log, so that the table must not receive them.
     pub ignores_update_before: bool,
+    /// The id and the inputs of a materialized table. They do not affect its rows.
+    #[serde(skip_serializing_if = "TableLineage::is_empty")]
+    pub lineage: TableLineage,
 }
 
 impl SinkSpec {

@@ -106,6 +106,7 @@ impl JobGraph {
                 OperatorSpec::Join(join) => join.validate(&columns)?,
                 OperatorSpec::LookupJoin(join) => join.validate(&columns)?,
                 OperatorSpec::Unnest(unnest) => unnest.validate(&columns)?,
+                OperatorSpec::Conversion(conversion) => conversion.validate(&columns)?,
                 OperatorSpec::Call(call) => call.validate(&columns)?,
                 OperatorSpec::Sink(sink) => sink.validate(&columns)?,
             }

@@ -3,7 +3,7 @@
 use super::choice::{Choice, choices, is_default};
 use super::query::{COLUMNS, Clauses, Dialect, views};
 use super::setup::{
-    Duplicates, Function, Input, Operation, Sequence, Setup, Sink, SinkKey, SinkMode, Source, Summary, Ttl,
+    Conversion, Duplicates, Function, Input, Operation, Sequence, Setup, Sink, SinkKey, SinkMode, Source, Summary, Ttl,
 };
 
 /// Two names of the machine on which all servers run.
@@ -105,7 +105,7 @@ impl Job {
     pub(crate) fn edited_from_now(&self, edit: FromNowEdit, next_id: i64) -> Option<Self> {
         let mut new = self.clone();
         match edit {
-            _ if self.setup.sink_key == SinkKey::Merging => return None,
+            _ if self.setup.sink_key == SinkKey::Merging || !is_default(&self.setup.conversion) => return None,
             FromNowEdit::FilterNewRows if self.filtered_from.is_none() => new.filtered_from = Some(next_id),
             // In event time, the past rows of the second table would be late.
             FromNowEdit::AddOperand if self.setup.input == Input::Table && !self.setup.uses_event_time() => {
@@ -125,6 +125,8 @@ impl Job {
             _ if setup.sink_key == SinkKey::Merging && !matches!(edit, Edit::RenameTables | Edit::RaiseTtl) => {
                 return None;
             }
+            // Weir rejects an edit that would leave a gap in the changelog.
+            _ if setup.conversion == Conversion::RoundTrip && edit != Edit::RenameTables => return None,
             Edit::RenameTables => new.table_prefix = "renamed_",
             Edit::WidenColumns => new.integer_type = "BIGINT",
             Edit::ReorderItems if items > 1 => clauses.items.rotate_left(1),

@@ -65,6 +65,7 @@ impl Scenario {
         scenario.add_resync(&mut generator(seed, "resync"));
         scenario.add_cancellation(&mut generator(seed, "cancellation"));
         scenario.add_rotation(&mut generator(seed, "rotation"));
+        scenario.add_group(&mut generator(seed, "group"));
         scenario.add_cluster_events(&mut generator(seed, "cluster"));
         scenario
     }
@@ -106,6 +107,13 @@ impl Scenario {
     fn add_rotation(&mut self, random: &mut Random) {
         if (self.setup.source.is_database() || self.setup.uses_postgres()) && random.below(4) == 0 {
             self.steps.extend([Step::ChangeAccess, Step::RotatePasswords(Renewal::draw(random))]);
+        }
+    }
+
+    fn add_group(&mut self, random: &mut Random) {
+        let step = Step::EditGroup((random.below(2) == 0).then(|| Process::draw(random)));
+        if random.below(3) == 0 && step.applies_to(&self.job()) {
+            self.steps.insert(random.below(self.steps.len() as u64) as usize, step);
         }
     }
 

@@ -8,8 +8,8 @@ use weir_integration_tests::random::Random;
 use super::choice::is_default;
 use super::job::Job;
 use super::setup::{
-    Aggregates, Arguments, Condition, Duplicates, Extent, Frames, Function, Input, Merged, Operation, Ranks, Rollup,
-    Sequence, SinkKey, Summary,
+    Aggregates, Arguments, Condition, Conversion, Duplicates, Extent, Frames, Function, Input, Merged, Operation,
+    Ranks, Rollup, Sequence, SinkKey, Summary,
 };
 
 /// The number of result columns. They are named `c0`, `c1` and so on, and unused ones are NULL.
@@ -173,12 +173,18 @@ pub(crate) fn views(job: &Job, dialect: Dialect) -> String {
     }
     let rows = operation(job, dialect);
     let group = if job.setup.uses_event_time() { format!("c0 - MOD(c0, {PERIOD})") } else { "MOD(c0, 4)".to_owned() };
-    views.push(match job.setup.summary {
-        Summary::No => format!("answer AS {rows}"),
+    let mut answer = match job.setup.summary {
+        Summary::No => rows,
         Summary::Yes => {
-            format!("answer AS SELECT {group} d0, COUNT(*) d1, SUM(c1) d2, MAX(c2) d3 FROM ({rows}) q GROUP BY {group}")
+            format!("SELECT {group} d0, COUNT(*) d1, SUM(c1) d2, MAX(c2) d3 FROM ({rows}) q GROUP BY {group}")
         }
-    });
+    };
+    if (job.setup.conversion, dialect) == (Conversion::RoundTrip, Dialect::Weir) {
+        views.push(format!("changing AS {answer}"));
+        views.push("changes AS SELECT * FROM TO_CHANGELOG(input => TABLE changing)".to_owned());
+        "SELECT * FROM FROM_CHANGELOG(input => TABLE changes)".clone_into(&mut answer);
+    }
+    views.push(format!("answer AS {answer}"));
     views.iter().map(|view| format!("CREATE VIEW {view};")).collect::<Vec<_>>().join("\n")
 }
 

@@ -1,7 +1,7 @@
 //! The dimensions in which jobs differ, and the combinations for which the oracle can predict the output.
 //!
 //! A dimension is an enum in `choices!` and a field in `setup!`. Generation, shrinking and coverage follow from these.
-//! A value with the weight 0 is never drawn, and is used by edits.
+//! A value with the weight 0 is never drawn, and is used by edits or by the conformance suite.
 
 use serde::{Deserialize, Serialize};
 
@@ -61,7 +61,7 @@ choices! {
         IntervalJoin: 2,
         LeftIntervalJoin: 2,
         TemporalJoin: 4,
-        /// A lookup join with a constant table in PostgreSQL.
+        /// A lookup join with a constant table. See [`Lookups`].
         Lookup: 2,
         /// A regular join with a scan of that table.
         ScanJoin: 1,
@@ -72,7 +72,7 @@ choices! {
     /// With `Python`, user-defined aggregates replace most built-in ones.
     Aggregates { BuiltIn: 5, Python: 1, }
     SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
-    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 1, Search: 2, Bucket: 1, }
+    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 1, Search: 2, Bucket: 1, Http: 0, }
     /// With `Spanning`, a part file continues across checkpoints. With `Compacted`, one subtask writes all files.
     PartFiles { PerCheckpoint: 1, Spanning: 2, Compacted: 1, }
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
@@ -121,6 +121,12 @@ choices! {
     /// With `Large`, a result depends on so many rows of its key that most of them can stay on disk. A Top-N keeps about 150 rows,
     /// and a match or a frame of Python aggregates in event time has hundreds. Another frame is the whole partition.
     Extent { Small: 1, Large: 1, }
+    /// With `RoundTrip`, the results pass through `TO_CHANGELOG` and `FROM_CHANGELOG`.
+    Conversion { None: 4, RoundTrip: 1, }
+    /// The format of the Kafka topics that have plain rows. All but `Json` use a schema registry.
+    Encoding { Json: 2, JsonSchema: 1, Protobuf: 1, }
+    /// The system that has the table of [`Input::Lookup`].
+    Lookups { Database: 1, Http: 1, }
 }
 
 macro_rules! setup {
@@ -194,6 +200,9 @@ setup! {
     frames: Frames,
     ranks: Ranks,
     extent: Extent,
+    conversion: Conversion,
+    encoding: Encoding,
+    lookups: Lookups,
 }
 
 impl Setup {
@@ -232,7 +241,7 @@ impl Setup {
                     && (self.part_files != PartFiles::Spanning || self.interval == Interval::Short)
             }
             Sink::Bucket => self.delivery == Delivery::ExactlyOnce && is_default(&self.part_files),
-            Sink::Search => self.delivery == Delivery::AtLeastOnce && is_default(&self.part_files),
+            Sink::Search | Sink::Http => self.delivery == Delivery::AtLeastOnce && is_default(&self.part_files),
             _ => is_default(&self.part_files),
         };
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
@@ -260,8 +269,14 @@ impl Setup {
             && (is_default(&self.sequence) || self.can_match_pattern())
             && (is_default(&self.frames) || self.can_lengthen_frames())
             && (is_default(&self.ranks) || self.operation == Operation::TopN)
-            && (is_default(&self.extent) || self.can_enlarge_extent());
-        table_fits && layout_fits && query_fits && sink_fits && delivery_fits && settings_fit && time_fits && errors_fit
+            && (is_default(&self.extent) || self.can_enlarge_extent())
+            && (is_default(&self.conversion) || (self.sink_mode == SinkMode::Changelog && is_default(&self.ttl)));
+        let has_plain_topic =
+            self.source == Source::Kafka || (self.sink, self.sink_mode) == (Sink::Kafka, SinkMode::Append);
+        let connectors_fit = (sink_fits && delivery_fits)
+            && (is_default(&self.encoding) || (has_plain_topic && self.bad_input == BadInput::None))
+            && (is_default(&self.lookups) || self.input == Input::Lookup);
+        table_fits && layout_fits && query_fits && connectors_fit && settings_fit && time_fits && errors_fit
     }
 
     fn can_mix_arguments(&self) -> bool {
@@ -341,7 +356,15 @@ impl Setup {
     }
 
     pub(crate) fn uses_postgres(&self) -> bool {
-        self.source == Source::PostgresCdc || self.sink == Sink::Postgres || self.input.reads_constants()
+        self.source == Source::PostgresCdc || self.sink == Sink::Postgres || self.reads_constants_from_postgres()
+    }
+
+    pub(crate) fn reads_constants_from_postgres(&self) -> bool {
+        self.input.reads_constants() && self.lookups == Lookups::Database
+    }
+
+    pub(crate) fn uses_http(&self) -> bool {
+        self.sink == Sink::Http || !is_default(&(self.encoding, self.lookups))
     }
 
     /// Returns whether the sink's key merges several results, of which it keeps the last.

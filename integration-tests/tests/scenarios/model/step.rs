@@ -6,7 +6,9 @@ use weir_integration_tests::random::Random;
 use super::choice::{Choice, choices, weighted};
 use super::job::{Edit, FromNowEdit, Job};
 use super::query::selector;
-use super::setup::{Delivery, Input, Layout, Operation, Parallelism, Restarts, Source, Ttl, Watermarks};
+use super::setup::{
+    Conversion, Delivery, Input, Layout, Materialized, Operation, Parallelism, Restarts, Source, Ttl, Watermarks,
+};
 
 choices! {
     Volume {
@@ -85,6 +87,8 @@ pub(crate) enum Step {
     LimitMemory,
     /// Replaces the stream store with an empty one, while a second job reads the materialized table.
     ReplaceStore,
+    /// Creates, alters, renames and drops layers of tables that read the materialized table, and may kill a process meanwhile.
+    EditGroup(Option<Process>),
     /// Kills the TaskManagers, feeds the job, and starts them again after more than its TTL.
     OutlastTtl,
     /// Waits until the output is right, and lets all state expire. No update may follow.
@@ -162,10 +166,12 @@ impl Step {
             Self::RotateSavepoints => true,
             Self::LimitMemory => (setup.operation, setup.input) == (Operation::Group, Input::Table),
             Self::ReplaceStore => tolerates_faults && !setup.uses_streams(),
+            Self::EditGroup(kill) => setup.materialized == Materialized::Yes && (kill.is_none() || tolerates_faults),
             Self::OutlastTtl => tolerates_faults && setup.ttl != Ttl::None,
             Self::ExpireState => job.has_predictable_expiry(),
             Self::Rollback => true,
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
+            Self::Resync(_) if setup.conversion == Conversion::RoundTrip => false,
             Self::Resync(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
@@ -195,6 +201,7 @@ impl Step {
             Self::Restore(_) => vec!["step=Restore".to_owned()],
             Self::Rescale(_) => vec!["step=Rescale".to_owned()],
             Self::CancelUpdate(_, state) => vec![format!("step=CancelUpdate({state:?})")],
+            Self::EditGroup(_) => vec!["step=EditGroup".to_owned()],
             Self::Resync(_) => vec!["step=Resync".to_owned()],
             Self::Update(edits, fault) => {
                 let fault = fault.map(|fault| match fault {

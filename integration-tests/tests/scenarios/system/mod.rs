@@ -2,6 +2,7 @@
 
 pub(crate) mod bounded;
 mod deployment;
+mod encodings;
 pub(crate) mod run;
 mod script;
 pub(crate) mod servers;

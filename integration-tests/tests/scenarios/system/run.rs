@@ -1,6 +1,7 @@
 //! Executes the steps of a scenario, and checks the output and the cleanup.
 
 mod cluster_events;
+mod groups;
 mod resyncs;
 mod snapshots;
 mod updates;
@@ -20,7 +21,7 @@ use super::{Failure, Result, Symptom};
 use crate::model::Scenario;
 use crate::model::data::{Change, Dataset};
 use crate::model::job::{Edit, Job};
-use crate::model::setup::{BadInput, Delivery, Ending, Materialized, Memory, Setup, Source, Watermarks};
+use crate::model::setup::{BadInput, Delivery, Ending, Lookups, Materialized, Memory, Setup, Source, Watermarks};
 use crate::model::step::{Lag, Process, Step, Volume};
 use crate::oracle::{Expectation, FormerVersion};
 
@@ -246,6 +247,7 @@ impl<'a> Run<'a> {
             Step::RotateSavepoints => return self.rotate_savepoints(),
             Step::LimitMemory => _ = self.deployment.weir(&["quota", "set", "cluster", "--memory-bytes", "1MiB"])?,
             Step::ReplaceStore => self.replace_store()?,
+            Step::EditGroup(kill) => self.edit_group(*kill)?,
             Step::OutlastTtl => self.outlast_ttl()?,
             Step::ExpireState => self.expire_state()?,
             Step::Disconnect => self.servers.disconnect(&self.prefix),
@@ -305,11 +307,15 @@ impl<'a> Run<'a> {
                 sinks::create(&job.setup, self.servers, &self.deployment.cluster, &format!("{}{name}", self.prefix))
             });
         }
-        if job.setup.input.reads_constants() && self.constants.is_none() {
+        if job.setup.reads_constants_from_postgres() && self.constants.is_none() {
             self.constants = Some(self.servers.create_constants(&self.prefix));
         }
         let destinations: Vec<_> = job.destinations.iter().map(|name| self.destinations[name].as_ref()).collect();
-        self.outcome.sql = script(job, self.origin.as_ref(), self.constants.as_ref(), &destinations);
+        let constants = match job.setup.lookups {
+            Lookups::Database => self.constants.as_ref().map(|database| database.jdbc_options(job.source_host, "c")),
+            Lookups::Http => Some(self.servers.http_constants_options(job.source_host)),
+        };
+        self.outcome.sql = script(job, self.origin.as_ref(), constants.as_deref(), &destinations);
         self.outcome.sql.clone()
     }
 

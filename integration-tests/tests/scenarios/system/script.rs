@@ -1,6 +1,5 @@
 //! Assembles the SQL script of a job from its settings, its tables and its query.
 
-use super::servers::Database;
 use super::sinks::{Destination, RESULT_COLUMNS};
 use super::sources::{Origin, primary_key};
 use crate::model::data::WATERMARK_DELAY;
@@ -54,10 +53,11 @@ class viewed_count:
         return 2 * sum(views[0].values()) - sum(views[1].get())
 ";
 
+/// `constants` has the options of the table `c`, if the job reads it.
 pub(super) fn script(
     job: &Job,
     origin: &dyn Origin,
-    constants: Option<&Database<'_>>,
+    constants: Option<&str>,
     destinations: &[&dyn Destination],
 ) -> String {
     let Job { setup, table_prefix: prefix, integer_type: integer, .. } = job;
@@ -86,8 +86,7 @@ pub(super) fn script(
         // This is the id of a correct row, and fails for a negative one.
         id = "CAST(CASE WHEN id < 0 THEN 'x' ELSE '' END || CAST(id AS STRING) AS BIGINT)";
     }
-    if let Some(database) = constants {
-        let options = database.jdbc_options(job.source_host, "c");
+    if let Some(options) = constants {
         statements
             .push(format!("CREATE TABLE {prefix}c (k INT, g INT, PRIMARY KEY (k) NOT ENFORCED) WITH ({options});"));
     }

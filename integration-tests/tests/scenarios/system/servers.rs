@@ -4,19 +4,22 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use serde_json::json;
 use tokio::runtime::Runtime;
 use weir_integration_tests::kafka::Topics;
 use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_testkit::duckdb::DuckDb;
 use weir_testkit::functions::has_python;
+use weir_testkit::http_service::HttpService;
 use weir_testkit::object_store::{Fault, ObjectServer};
 use weir_testkit::programs::installed;
 use weir_testkit::search::SearchServer;
 
+use super::encodings;
 use crate::model::Scenario;
 use crate::model::job::Edit;
 use crate::model::query::CONSTANT_ROWS;
-use crate::model::setup::{Aggregates, Function, Setup, Sink, Source};
+use crate::model::setup::{Aggregates, Encoding, Function, Setup, Sink, Source};
 
 /// The time for which an outage lasts at least.
 pub(super) const OUTAGE: Duration = Duration::from_secs(5);
@@ -27,6 +30,7 @@ pub(crate) struct Servers {
     postgres: OnceLock<DatabaseServer>,
     mysql: OnceLock<DatabaseServer>,
     search: OnceLock<SearchServer>,
+    http: OnceLock<HttpService>,
     bucket: OnceLock<ObjectServer>,
     pub(super) runtime: Runtime,
     runs: AtomicU64,
@@ -41,6 +45,7 @@ impl Servers {
             postgres: OnceLock::new(),
             mysql: OnceLock::new(),
             search: OnceLock::new(),
+            http: OnceLock::new(),
             bucket: OnceLock::new(),
             runtime: Runtime::new().expect("a runtime"),
             runs: AtomicU64::new(0),
@@ -65,6 +70,7 @@ impl Servers {
         ];
         let needs_python =
             function == Function::Python || aggregates == Aggregates::Python || scenario.has_edit(Edit::ToggleFunction);
+        let needs_python = needs_python || scenario.setup.uses_http();
         servers.iter().all(|(name, is_needed)| !is_needed || installed(name).is_some())
             && (!needs_python || has_python())
     }
@@ -80,6 +86,35 @@ impl Servers {
 
     pub(super) fn search(&self) -> &SearchServer {
         self.search.get_or_init(|| SearchServer::start().expect("OpenSearch"))
+    }
+
+    pub(super) fn http(&self) -> &HttpService {
+        self.http.get_or_init(|| {
+            let service = HttpService::start().expect("Python");
+            let mut rules = encodings::registry_rules();
+            for group in 0..4 {
+                let keys: Vec<String> = (group..CONSTANT_ROWS).step_by(4).map(|key| key.to_string()).collect();
+                let request = format!("^GET /constants/({}) ", keys.join("|"));
+                rules.push(json!({"match": request, "body": json!({"g": group}).to_string()}));
+            }
+            rules.push(json!({"match": "^GET /constants/", "status": 404}));
+            service.set_rules(&rules.into());
+            service
+        })
+    }
+
+    /// Returns the options of a lookup table that has the rows that [`CONSTANT_ROWS`] describes.
+    pub(super) fn http_constants_options(&self, host: &str) -> String {
+        let url = self.http().url().replace("127.0.0.1", host) + "/constants/{{k}}";
+        format!("'connector' = 'http', 'url' = '{url}', 'http.source.lookup.ignored-response-codes' = '404'")
+    }
+
+    /// Returns the options that select the format of a topic with plain rows.
+    pub(super) fn format_options(&self, encoding: Encoding, host: &str) -> String {
+        match encoding {
+            Encoding::Json => "'format' = 'json'".to_owned(),
+            _ => encodings::options(encoding, &self.http().url().replace("127.0.0.1", host)),
+        }
     }
 
     pub(super) fn bucket(&self) -> &ObjectServer {
@@ -110,6 +145,9 @@ impl Servers {
             (1..=kafka.nodes()).for_each(|node| if is_available { kafka.restart(node) } else { kafka.kill(node) });
         }
         if let Some(server) = self.search.get() {
+            if is_available { server.restart() } else { server.kill() }
+        }
+        if let Some(server) = self.http.get() {
             if is_available { server.restart() } else { server.kill() }
         }
         if let Some(proxy) = self.bucket.get().map(ObjectServer::proxy) {

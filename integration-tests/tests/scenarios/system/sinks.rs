@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 use weir_kafka_client::Stage;
 use weir_testkit::database::Product;
 
+use super::encodings;
 use super::servers::{Database, Servers};
 use crate::model::job::Job;
-use crate::model::setup::{BadOutput, Delivery, PartFiles, Setup, Sink, SinkMode};
+use crate::model::setup::{BadOutput, Delivery, Encoding, PartFiles, Setup, Sink, SinkMode};
 use crate::oracle::{ResultRow, Table, parse_table, sum_changes};
 
 pub(super) const RESULT_COLUMNS: &str = "c0 BIGINT, c1 BIGINT, c2 BIGINT, c3 BIGINT";
@@ -64,7 +65,8 @@ pub(super) fn create<'a>(
         Sink::Directory => Box::new(Directory(cluster.path(name))),
         Sink::Kafka => {
             servers.runtime.block_on(servers.kafka().create(name, 2));
-            Box::new(Topic { servers, name: name.to_owned(), mode })
+            let encoding = if mode == SinkMode::Append { setup.encoding } else { Encoding::Json };
+            Box::new(Topic { servers, name: name.to_owned(), mode, encoding })
         }
         Sink::UpsertKafka => {
             servers.runtime.block_on(servers.kafka().create(name, 2));
@@ -75,6 +77,7 @@ pub(super) fn create<'a>(
             servers.search().request("PUT", &format!("/{name}"), settings).expect("a new index");
             Box::new(SearchIndex { servers, name: name.to_owned() })
         }
+        Sink::Http => Box::new(HttpReceiver { servers, path: format!("/{name}"), mode }),
         Sink::Bucket => Box::new(BucketDirectory { servers, name: name.to_owned() }),
         Sink::Postgres => table(Product::Postgres),
         Sink::MySql => table(Product::MySql),
@@ -169,17 +172,23 @@ struct Topic<'a> {
     servers: &'a Servers,
     name: String,
     mode: SinkMode,
+    encoding: Encoding,
 }
 
 impl Destination for Topic<'_> {
     fn options(&self, job: &Job) -> String {
         let connector = self.servers.kafka().connector().replace("127.0.0.1", job.sink_host);
         let name = &self.name;
-        format!("{connector}, 'topic' = '{name}', 'sink.transactional-id-prefix' = '{name}', {}", record_options(job))
+        let format = self.servers.format_options(self.encoding, job.sink_host);
+        let records = record_options(job).replace("'format' = 'json'", &format);
+        format!("{connector}, 'topic' = '{name}', 'sink.transactional-id-prefix' = '{name}', {records}")
     }
 
     fn read(&self, _: &Cluster) -> Table {
-        materialize(&self.servers.runtime.block_on(self.servers.kafka().read(&self.name)), self.mode)
+        let records = self.servers.runtime.block_on(self.servers.kafka().read_bytes(&self.name));
+        let values =
+            records.iter().map(|(_, value)| encodings::decode(self.encoding, value.as_ref().expect("a value")));
+        materialize(&values.collect::<Vec<_>>(), self.mode)
     }
 
     fn leftovers(&self) -> Vec<String> {
@@ -225,6 +234,32 @@ impl Destination for SearchIndex<'_> {
         let found = request("_search?size=1000000&filter_path=hits.hits._source");
         let hits = found["hits"]["hits"].as_array().into_iter().flatten();
         materialize(&hits.map(|hit| hit["_source"].clone()).collect::<Vec<_>>(), SinkMode::Append)
+    }
+}
+
+struct HttpReceiver<'a> {
+    servers: &'a Servers,
+    path: String,
+    mode: SinkMode,
+}
+
+impl Destination for HttpReceiver<'_> {
+    fn options(&self, job: &Job) -> String {
+        let server = self.servers.http().url().replace("127.0.0.1", job.sink_host);
+        format!("'connector' = 'http-async-sink', 'url' = '{server}{}'", self.path)
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        let mut records = Vec::new();
+        for request in self.servers.http().requests().iter().filter(|request| request.target == self.path) {
+            let rows: Vec<Value> = serde_json::from_str(&request.body).expect("an array");
+            records.extend(rows.into_iter().map(|row| match (self.mode, request.method.as_str()) {
+                (SinkMode::Append, _) => row,
+                (_, "DELETE") => json!({"before": row}),
+                _ => json!({"after": row}),
+            }));
+        }
+        materialize(&records, self.mode)
     }
 }
 

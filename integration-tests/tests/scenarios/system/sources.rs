@@ -13,10 +13,11 @@ use weir_testkit::database::Product;
 use weir_types::ids::Parallelism;
 
 use super::deployment::items;
+use super::encodings;
 use super::servers::{Database, Servers};
 use crate::model::data::{Change, Row};
 use crate::model::job::Job;
-use crate::model::setup::{Layout, Partitions, Setup, Source};
+use crate::model::setup::{Encoding, Layout, Partitions, Setup, Source};
 use crate::model::step::Migration;
 
 /// The external system that has the input tables.
@@ -71,7 +72,7 @@ pub(super) fn open<'a>(setup: &Setup, servers: &'a Servers, cluster: &Cluster, p
         Source::Directory => Box::new(Directories { root: cluster.path("input"), layout: setup.layout }),
         Source::Kafka => {
             let partitions = if setup.partitions == Partitions::Growing { 1 } else { partitions };
-            Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions })
+            Box::new(KafkaTopics { servers, prefix: prefix.to_owned(), partitions, encoding: setup.encoding })
         }
         Source::UpsertKafka => {
             Box::new(UpsertTopics { servers, prefix: prefix.to_owned(), partitions, key: primary_key(setup) })
@@ -193,11 +194,29 @@ struct KafkaTopics<'a> {
     prefix: String,
     /// The number of partitions with which a topic is created.
     partitions: usize,
+    encoding: Encoding,
+}
+
+impl KafkaTopics<'_> {
+    /// Appends records, each with its partition.
+    fn append(&self, table: &str, records: &[(usize, Vec<u8>)]) {
+        let topic = &format!("{}{table}", self.prefix);
+        let client = &self.servers.kafka().client;
+        self.servers.runtime.block_on(async {
+            let mut producer = Producer::open(client).await.expect("a producer");
+            for (partition, value) in records {
+                let partition = Some(*partition as i32);
+                let record = NewRecord { topic, partition, value: Some(value), ..NewRecord::default() };
+                producer.send(&record).await.expect("a record");
+            }
+            producer.flush().await.expect("all records");
+        });
+    }
 }
 
 impl Origin for KafkaTopics<'_> {
     fn create(&self, _: &Cluster, table: &str) {
-        let Self { servers, prefix, partitions } = self;
+        let Self { servers, prefix, partitions, .. } = self;
         servers.runtime.block_on(servers.kafka().create(&format!("{prefix}{table}"), *partitions as i32));
         servers.runtime.block_on(servers.kafka().create(&format!("{prefix}{table}2"), 1));
     }
@@ -206,30 +225,23 @@ impl Origin for KafkaTopics<'_> {
         let name = format!("{}{table}", self.prefix);
         let topics = if job.has_second_topic { format!("{name};{name}2") } else { name.clone() };
         format!(
-            "{}, 'topic' = '{topics}', 'format' = 'json', 'properties.group.id' = '{name}', \
+            "{}, 'topic' = '{topics}', {}, 'properties.group.id' = '{name}', \
              'properties.auto.offset.reset' = 'earliest'",
-            self.servers.kafka().connector().replace("127.0.0.1", job.source_host)
+            self.servers.kafka().connector().replace("127.0.0.1", job.source_host),
+            self.servers.format_options(self.encoding, job.source_host)
         )
     }
 
     fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
-        let topic = format!("{}{table}", self.prefix);
         let partitions: BTreeSet<usize> = changes.iter().map(|change| change.row().partition).collect();
         for partition in partitions {
-            let rows = rows_of(partition, changes);
-            self.servers.runtime.block_on(self.servers.kafka().append(&topic, Some(partition as i32), &rows));
+            let record = |row: &Value| (partition, encodings::encode(self.encoding, row));
+            self.append(table, &rows_of(partition, changes).iter().map(record).collect::<Vec<_>>());
         }
     }
 
     fn write_record(&self, _: &Cluster, table: &str, _: i64, record: &str) {
-        let topic = &format!("{}{table}", self.prefix);
-        let record = NewRecord { topic, partition: Some(0), value: Some(record.as_bytes()), ..NewRecord::default() };
-        let client = &self.servers.kafka().client;
-        self.servers.runtime.block_on(async {
-            let mut producer = Producer::open(client).await.expect("a producer");
-            producer.send(&record).await.expect("a record");
-            producer.flush().await.expect("a record");
-        });
+        self.append(table, &[(0, record.into())]);
     }
 
     fn grow(&self, table: &str, partitions: usize) {

@@ -54,6 +54,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "ListStreams" | "ListStreamsInParts" | "ListGroups" | "ListGroupsInParts" => (Viewer, Vec::new()),
         "Explain" => (Viewer, message!(client::SubmitRequest, namespace: "shop", sql: IDLE)),
         "ForecastQuotas" => (Viewer, message!(client::ForecastQuotasRequest, namespace: "shop")),
+        "ListWriters" => (Developer, message!(client::ListWritersRequest, namespace: "shop")),
         "Execute" => (Viewer, message!(client::ExecuteRequest, namespace: "shop", statement: "SHOW TABLES")),
         "DescribeJob" | "ListJobVersions" | "ReadJobLog" | "WatchJob" => {
             (Viewer, message!(client::JobRequest, job: job))
@@ -76,13 +77,14 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
             (Developer, message!(client::ImportSnapshotRequest, namespace: "shop", directory: site.file("shop/none")))
         }
         "OpenTables" => (Developer, message!(client::OpenTablesRequest, namespace: "shop")),
+        "WriteTable" => (Developer, message!(client::WriteTableRequest, namespace: "shop", table: "none")),
         "UploadArtifact" => (Developer, message!(client::UploadArtifactRequest, namespace: "shop")),
         "OpenSnapshot" => (Developer, message!(client::SnapshotRequest, snapshot: snapshot)),
         "DeleteSnapshot" => (Developer, message!(client::DeleteSnapshotRequest, snapshot: snapshot)),
         "ImportJobs" => (Admin, message!(client::ImportJobsRequest, dry_run: true)),
         "CollectGarbage" => (Admin, message!(client::CollectGarbageRequest, dry_run: true)),
         "SetQuota" | "SetPolicy" | "RemovePolicy" | "AddMember" | "RemoveMember" => (Admin, Vec::new()),
-        "CreateToken" | "ListTokens" | "RotateJobKey" | "ListAudit" => (Admin, Vec::new()),
+        "CreateToken" | "ListTokens" | "RotateJobKey" | "ListAudit" | "ListRefreshes" => (Admin, Vec::new()),
         "RevokeToken" => (Admin, message!(access::RevokeTokenRequest, id: "none")),
         "DescribeStream" | "ListTransactions" | "ListTransactionsInParts" | "ListPins" | "ListPinsInParts" => {
             (Viewer, message!(store::StreamRef, stream: stream))

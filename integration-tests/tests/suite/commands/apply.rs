@@ -1,5 +1,8 @@
 //! Tests `weir apply`: the actions that it takes, and the state that its jobs keep.
 
+mod history;
+mod projects;
+
 use std::process::Child;
 
 use serde_json::Value;
@@ -97,9 +100,9 @@ async fn only_applied_jobs_are_pruned_and_a_returning_script_resumes_its_job() {
     assert!(cluster.weir(&["apply", "jobs", "--prune"]).stderr.contains("jobs has no scripts"));
     cluster.write("jobs/namespace.toml", "");
 
-    // A renamed script would write all rows again.
+    // Without --prune, the job may belong to another directory, and the new script would write all rows again.
     cluster.write("jobs/sums.sql", &growing_script());
-    let (code, report) = try_apply(&cluster, &["--prune"]);
+    let (code, report) = try_apply(&cluster, &[]);
     assert_eq!((code, actions(&report)), (8, ["keep other", "keep totals", "blocked sums"].map(str::to_owned).into()));
     std::fs::remove_file(cluster.path("jobs/sums.sql")).expect("a file");
 
@@ -120,7 +123,7 @@ async fn only_applied_jobs_are_pruned_and_a_returning_script_resumes_its_job() {
 async fn a_statement_that_moves_to_another_script_repeats_no_output() {
     let cluster = start();
     std::fs::remove_file(cluster.path("jobs/totals.sql")).expect("a file");
-    let script = |settings: &str, sinks: &[&str]| {
+    let script = |sinks: &[&str]| {
         let copy = |sink: &&str| {
             format!(
                 "CREATE TABLE {sink} (sensor STRING) WITH ('connector' = 'stream-store', 'stream' = 'test/{sink}',
@@ -129,31 +132,27 @@ async fn a_statement_that_moves_to_another_script_repeats_no_output() {
             )
         };
         let source = IDLE.lines().next().expect("a table");
-        format!("{settings} {source} {}", sinks.iter().map(copy).collect::<String>())
+        format!("{source} {}", sinks.iter().map(copy).collect::<String>())
     };
-    cluster.write("jobs/first.sql", &script("", &["a", "b"]));
+    cluster.write("jobs/first.sql", &script(&["a", "b"]));
     assert_eq!(apply(&cluster, &[]), ["submit first"]);
     covering(&cluster, &id_of(&cluster, "first"), 3).await;
 
-    cluster.write("jobs/first.sql", &script("", &["a"]));
-    cluster.write("jobs/second.sql", &script("", &["b"]));
-    assert_eq!(actions(&try_apply(&cluster, &[]).1), ["blocked first", "blocked second"]);
-    let savepoint = cluster.weir_json(&["stop", "first"]);
-    let settings = format!(
-        "SET 'execution.savepoint.path' = '{}'; SET 'execution.savepoint.ignore-unclaimed-state' = 'true';",
-        savepoint["id"].as_str().expect("an id")
-    );
-    cluster.write("jobs/second.sql", &script(&settings, &["b"]));
-    assert_eq!(apply(&cluster, &[]), ["resume first", "submit second"]);
+    cluster.write("jobs/first.sql", &script(&["a"]));
+    cluster.write("jobs/second.sql", &script(&["b"]));
+    assert_eq!(apply(&cluster, &["--plan"]), ["split second", "split first"]);
+    assert_eq!(job(&cluster, "first")["state"], "RUNNING");
+    assert_eq!(apply(&cluster, &[]), ["split second", "split first"]);
+    assert_eq!(apply(&cluster, &[]), ["unchanged first", "unchanged second"]);
     append(&cluster, "test/in", &of_sensors([2].into_iter()));
     for (name, stream) in [("first", "test/a"), ("second", "test/b")] {
         covering(&cluster, &id_of(&cluster, name), 4).await;
         becomes(4, || read(&cluster, stream).len());
     }
 
-    // Merging the scripts is a move too.
+    // A job cannot restore two savepoints.
     std::fs::remove_file(cluster.path("jobs/second.sql")).expect("a file");
-    cluster.write("jobs/first.sql", &script("", &["a", "b"]));
+    cluster.write("jobs/first.sql", &script(&["a", "b"]));
     assert_eq!(actions(&try_apply(&cluster, &["--prune"]).1), ["keep second", "blocked first"]);
 }
 

@@ -69,6 +69,25 @@ fn materialized_tables_are_compared_like_sinks() {
     let expected =
         "FAIL pages.test/one\n  table total: 1 missing (-), 1 unexpected (+)\n  - {\"n\": 3}\n  + {\"n\": 2}\n";
     assert_eq!(weir_test(directory, &["pages.sql"]), (Some(8), expected.to_owned()));
+
+    fs::write(case.join("total.expected.jsonl"), r#"{"n": 2, "obsolete": 1}"#).unwrap();
+    fs::write(directory.join("untested.sql"), "").unwrap();
+    assert_eq!(weir_test(directory, &[".", "--update"]).0, Some(0));
+    assert_eq!(fs::read_to_string(case.join("total.expected.jsonl")).unwrap(), "{\"n\": 2}\n");
+}
+
+#[test]
+fn the_averages_of_a_materialized_view_are_compared_as_numbers() {
+    let directory = tempfile::tempdir().unwrap();
+    let directory = directory.path();
+    let script = "CREATE TABLE visits (page STRING, n INT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');
+        CREATE MATERIALIZED VIEW means AS SELECT page, avg(n) AS mean FROM visits GROUP BY page;";
+    fs::write(directory.join("pages.sql"), script).unwrap();
+    let case = directory.join("pages.test/one");
+    fs::create_dir_all(&case).unwrap();
+    fs::write(case.join("visits.jsonl"), "{\"page\": \"a\", \"n\": 4}\n{\"page\": \"a\", \"n\": 5}").unwrap();
+    fs::write(case.join("means.expected.jsonl"), r#"{"page": "a", "mean": 4.5}"#).unwrap();
+    assert_eq!(weir_test(directory, &["pages.sql"]), (Some(0), "PASS pages.test/one\n".to_owned()));
 }
 
 #[test]

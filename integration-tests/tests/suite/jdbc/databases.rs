@@ -8,7 +8,7 @@ use super::Site;
 use crate::support::capture::{becomes, sink_options};
 use crate::support::submit;
 
-fn statement(site: &Site, options: &str, target: &str) -> String {
+pub(super) fn statement(site: &Site, options: &str, target: &str) -> String {
     let schema =
         site.either("'postgres-cdc', 'database-name' = 'postgres', 'schema-name'", "'mysql-cdc', 'database-name'");
     format!(
@@ -20,13 +20,13 @@ fn statement(site: &Site, options: &str, target: &str) -> String {
     )
 }
 
-fn copy_in(server: &DatabaseServer) -> String {
+pub(super) fn copy_in(server: &DatabaseServer) -> String {
     format!("({})", sink_options(server, "copy.{table}"))
 }
 
 /// Waits until a query gives the same rows in both schemas, which `#` stands for, and the job has nothing left to do.
 #[track_caller]
-fn await_equal(site: &Site, job: &str, query: &str) {
+pub(super) fn await_equal(site: &Site, job: &str, query: &str) {
     becomes((Some(site.server.sql(&query.replace('#', "shop"))), Value::Null), || {
         let mut shown = site.show(job);
         assert_ne!(shown["state"], "FAILED", "{}", shown["failure"]);
@@ -43,7 +43,7 @@ fn columns(site: &Site, table: &str) -> Vec<String> {
     names
 }
 
-fn create_shop(site: &Site) {
+pub(super) fn create_shop(site: &Site) {
     let numbers = site.either("generate_series(1, 500) seq", "seq_1_to_500");
     site.server.sql(&format!(
         "CREATE SCHEMA shop; CREATE TABLE shop.orders (id INT PRIMARY KEY, code VARCHAR(8), total DECIMAL(9, 2), day DATE);
@@ -178,6 +178,139 @@ fn evolve_drops_only_what_the_source_has_lost_and_waits_for_a_view() {
     await_equal(site, job, "SELECT * FROM #.a ORDER BY id");
     assert_eq!(columns(site, "dropped"), ["restored"]);
     assert_eq!(site.server.sql("SELECT v FROM copy.keyless"), ["x"]);
+}
+
+fn a_first_copy_makes_a_filled_target_equal(product: Product) {
+    let Some(site) = &Site::start(product) else { return };
+    create_shop(site);
+    let both = "SELECT * FROM #.orders ORDER BY id; SELECT * FROM #.notes ORDER BY owner";
+    let submit_again = |deleted: u32, options: &str| {
+        site.server
+            .sql(&format!("DELETE FROM shop.orders WHERE id = {deleted}; UPDATE shop.orders SET total = {deleted}"));
+        let slot = site.either(format!(", 'slot.name' = 'copy{deleted}'"), String::new());
+        submit(&site.cluster, &statement(site, &(slot + options), &copy_in(&site.server)), &[])
+    };
+    for deleted in [1, 2] {
+        let job = &submit_again(deleted, "");
+        await_equal(site, job, both);
+        site.cluster.weir_json(&["cancel", job]);
+    }
+
+    // Without its comment, a target is like one that was loaded from a dump.
+    site.server.sql(site.either("COMMENT ON TABLE copy.orders IS NULL", "ALTER TABLE copy.orders COMMENT = ''"));
+    let job = &submit_again(3, "");
+    becomes(["3.00"], || site.server.sql("SELECT MIN(total) FROM copy.orders WHERE id > 3"));
+    becomes(true, || site.show(job)["out_of_sync"].to_string().contains("--prune"));
+    assert_eq!(site.server.sql("SELECT MIN(id) FROM copy.orders"), ["3"]);
+    site.cluster.weir_json(&["resync", job, "--prune"]);
+    await_equal(site, job, both);
+    site.cluster.weir_json(&["cancel", job]);
+    await_equal(site, &submit_again(4, ", 'target.existing-rows' = 'delete'"), both);
+}
+
+#[test]
+fn a_first_copy_makes_a_filled_postgres_target_equal() {
+    a_first_copy_makes_a_filled_target_equal(Product::Postgres);
+}
+
+#[test]
+fn a_first_copy_makes_a_filled_mariadb_target_equal() {
+    a_first_copy_makes_a_filled_target_equal(Product::MariaDb);
+}
+
+#[test]
+fn the_views_of_a_target_follow_renamed_columns_and_tables() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    create_shop(site);
+    let script = statement(site, ", 'schema.change.behavior' = 'evolve'", &copy_in(&site.server));
+    let job = &submit(&site.cluster, &script, &[]);
+    await_equal(site, job, "SELECT * FROM #.orders ORDER BY id");
+    let view = "CREATE VIEW #.revenue AS SELECT COUNT(id), SUM(total) FROM #.orders;";
+    site.server.sql(&(view.replace('#', "shop") + &view.replace('#', "copy")));
+    for (migration, query) in [
+        (
+            "ALTER TABLE shop.orders RENAME total TO price; UPDATE shop.orders SET price = 1",
+            "SELECT id, price FROM #.orders",
+        ),
+        ("ALTER TABLE shop.orders RENAME id TO nr; DELETE FROM shop.orders WHERE nr = 1", "SELECT nr FROM #.orders"),
+        (
+            "ALTER TABLE shop.orders RENAME TO sales; ALTER TABLE shop.sales RENAME price TO amount;
+             DELETE FROM shop.sales WHERE nr = 2; UPDATE shop.sales SET amount = 2",
+            "SELECT * FROM #.sales",
+        ),
+    ] {
+        site.server.sql(migration);
+        await_equal(site, job, &format!("{query} ORDER BY 1; TABLE #.revenue"));
+    }
+    assert_eq!(columns(site, "sales"), ["amount", "code", "day", "nr"]);
+}
+
+#[test]
+fn a_target_with_the_schema_of_its_source_gets_equal_rows_without_the_excluded_columns() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let schema =
+        "CREATE SCHEMA #; CREATE TABLE #.t (id INT PRIMARY KEY, v INT, changed TIMESTAMPTZ, card TEXT, pin INT);
+        CREATE FUNCTION #.stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.changed = now(); RETURN NEW; END';
+        CREATE TRIGGER stamp BEFORE INSERT OR UPDATE ON #.t FOR EACH ROW EXECUTE FUNCTION #.stamp();";
+    site.server.sql(&(schema.replace('#', "shop") + &schema.replace('#', "copy")));
+    site.server.sql("INSERT INTO shop.t VALUES (1, 1, NULL, 'secret', 7)");
+    let options = r", 'columns.exclude' = 't\.card', 'debezium.column.exclude.list' = 'other, shop.t.p.{1,2}'";
+    let job = &submit(&site.cluster, &statement(site, options, &copy_in(&site.server)), &[]);
+    await_equal(site, job, "SELECT id, v, changed FROM #.t");
+    site.server.sql("ALTER TABLE shop.t ADD added INT DEFAULT 3; UPDATE shop.t SET v = 2");
+    await_equal(site, job, "SELECT id, v, changed, added FROM #.t");
+    assert_eq!(site.server.sql("SELECT COUNT(card), COUNT(pin) FROM copy.t"), ["0|0"]);
+}
+
+#[test]
+fn a_unique_index_replaces_a_primary_key_and_a_lost_replica_identity_blocks_no_write() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let tables = ["indexed", "whole", "other"].map(|name| {
+        format!(
+            "CREATE TABLE shop.{name} (a INT NOT NULL, v INT); CREATE UNIQUE INDEX {name}_a ON shop.{name} (a);
+                 INSERT INTO shop.{name} VALUES (1, 1), (2, 2);"
+        )
+    });
+    site.server.sql(&format!(
+        "CREATE SCHEMA shop; {} ALTER TABLE shop.indexed REPLICA IDENTITY USING INDEX indexed_a;
+         ALTER TABLE shop.whole REPLICA IDENTITY FULL; ALTER TABLE shop.other ADD PRIMARY KEY (a)",
+        tables.concat()
+    ));
+    let script = |options| statement(site, options, &copy_in(&site.server));
+    let job = &submit(&site.cluster, &script(""), &[]);
+    let both = "SELECT * FROM #.indexed ORDER BY a; SELECT * FROM #.whole ORDER BY a";
+    await_equal(site, job, both);
+    let writes = "DELETE FROM # WHERE a = 1; UPDATE # SET a = a + 1, v = 7;";
+    site.server.sql(&(writes.replace('#', "shop.indexed") + &writes.replace('#', "shop.whole")));
+    await_equal(site, job, both);
+
+    site.server.sql("ALTER TABLE shop.other REPLICA IDENTITY NOTHING");
+    becomes(true, || site.server.try_sql("DELETE FROM shop.other WHERE a = 1").is_ok());
+    becomes(true, || site.show(job)["out_of_sync"].to_string().contains("shop.other"));
+    site.server.sql("ALTER TABLE shop.other REPLICA IDENTITY DEFAULT");
+    await_equal(site, job, "SELECT * FROM #.other");
+
+    let edited = site.cluster.write("edited.sql", &script(", 'tables.exclude' = 'whole'"));
+    site.cluster.weir_json(&["update", job, &edited]);
+    becomes(["indexed", "other"], || site.server.sql("SELECT tablename FROM pg_publication_tables ORDER BY 1"));
+}
+
+#[test]
+fn a_job_with_dead_letters_follows_schema_changes() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    site.server.sql(
+        "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY); CREATE TABLE error_log (source_text TEXT);
+         CREATE SCHEMA copy; CREATE TABLE copy.t (id INT PRIMARY KEY CHECK (id > 0)); INSERT INTO shop.t VALUES (1)",
+    );
+    let target = format!("({}, 'error-handling.mode' = 'log')", sink_options(&site.server, "copy.{table}"));
+    let script = site.table("error_log", "source_text STRING", "") + &statement(site, "", &target);
+    let job = &submit(&site.cluster, &script, &[]);
+    await_equal(site, job, "SELECT * FROM #.t");
+    site.server.sql("ALTER TABLE shop.t ADD v INT DEFAULT 5");
+    await_equal(site, job, "SELECT id, v FROM #.t");
+    site.server.sql("INSERT INTO shop.t VALUES (-1), (2)");
+    await_equal(site, job, "SELECT id, v FROM #.t WHERE id > 0 ORDER BY id");
+    becomes([r#"{"id":-1,"v":5}"#], || site.server.sql("SELECT DISTINCT source_text FROM error_log"));
 }
 
 #[test]

@@ -3,7 +3,9 @@
 mod access;
 mod constraints;
 mod databases;
+mod migrations;
 mod misfits;
+mod parking;
 mod pooling;
 mod reading;
 mod recovery;

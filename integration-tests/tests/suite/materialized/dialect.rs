@@ -83,14 +83,21 @@ fn a_view_of_materialized_tables_is_read_without_a_job_unless_its_meaning_could_
         "CREATE VIEW overall AS SELECT SUM(total) AS grandTotal FROM liked",
         "CREATE VIEW rating AS SELECT AVG(stars) AS mean FROM visits",
         "CREATE VIEW constants AS SELECT 1 AS n",
-        "WITH visits AS (SELECT 0) SELECT public.liked.total, visitId, grandTotal FROM public.liked, overall",
     ];
-    assert_eq!(psql.run(&statements).unwrap(), ["2.50|2|2.50"]);
+    shell(&cluster, &statements.join(";"));
+    let query = "WITH visits AS (SELECT 0) SELECT public.liked.total, visitId, grandTotal FROM public.liked, overall";
+    becomes(["1"], || psql.rows("SELECT count(*) FROM information_schema.views WHERE table_name = 'rating'"));
+    assert_eq!(psql.rows(query), ["2.50|2|2.50"]);
     let columns =
         "SELECT table_name, column_name, data_type FROM information_schema.views JOIN information_schema.columns
         USING (table_schema, table_name) WHERE table_schema = 'public' ORDER BY 1, 2";
-    let expected =
-        ["liked|total|numeric", "liked|visitId|integer", "overall|grandTotal|numeric", "rating|mean|numeric"];
+    let expected = [
+        "constants|n|integer",
+        "liked|total|numeric",
+        "liked|visitId|integer",
+        "overall|grandTotal|numeric",
+        "rating|mean|numeric",
+    ];
     assert_eq!(psql.rows(columns), expected);
     assert_eq!(shell(&cluster, "SELECT * FROM overall"), ("2.50".to_owned(), String::new()));
 
@@ -100,6 +107,30 @@ fn a_view_of_materialized_tables_is_read_without_a_job_unless_its_meaning_could_
     let (rows, messages) = shell(&cluster, "SELECT * FROM rating");
     assert!(rows == "4" && messages.contains(JOB_WARNING), "{rows}: {messages}");
 
-    psql.fails("SELECT * FROM constants", "42P01");
+    let days = "CREATE VIEW days AS SELECT generate_series(date '2024-02-28', '2024-03-01', '1 day')::date AS day";
+    assert_eq!(
+        psql.run(&[days, "SELECT count(*), max(day), max(n) FROM days, constants"]).unwrap(),
+        ["3|2024-03-01|1"]
+    );
     psql.fails("DROP VIEW overall; SELECT * FROM overall", "42P01");
+}
+
+#[test]
+fn a_view_of_a_postgresql_session_equals_its_select_for_every_reader() {
+    let Some((cluster, psql)) = start() else { return };
+    let statements = [
+        r#"CREATE VIEW rating AS SELECT avg(stars) AS Mean, max("substring"(id::text, 1, 1)) AS "Last" FROM visits"#,
+        "CREATE VIEW usual AS SELECT mode() WITHIN GROUP (ORDER BY stars) AS stars, max(mean) FROM visits, rating",
+        "CREATE MATERIALIZED VIEW stored AS SELECT * FROM rating",
+        "SELECT stars FROM usual",
+    ];
+    assert_eq!(psql.run(&statements).unwrap(), ["4"]);
+    let rating = psql.command(&[r#"SELECT mean, "Last" FROM rating"#]).output().unwrap();
+    assert_eq!((&rating.stdout[..], &rating.stderr[..]), (&b"4.5000000000000000|2\n"[..], &b""[..]));
+    becomes(["4.5000000000000000|2"], || psql.rows("SELECT * FROM stored"));
+    assert_eq!(shell(&cluster, "SELECT round(mean, 1) FROM rating"), ("4.5".to_owned(), String::new()));
+
+    psql.fails("CREATE MATERIALIZED VIEW other AS SELECT * FROM usual", "0A000");
+    psql.fails("CREATE VIEW other AS SELECT missing FROM visits", "42703");
+    psql.fails("CREATE VIEW other AS SELECT a.id, b.id FROM visits a, visits b", "42701");
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use weir_integration_tests::cluster::Cluster;
 use weir_testkit::database::{DatabaseServer, Product};
 
-use super::{LISTENER, ORDERS, Psql, TOTALS, order};
+use super::{Finally, LISTENER, ORDERS, Psql, TOTALS, order};
 use crate::support::capture::{becomes, source_options};
 use crate::support::jobmanagers::{asked, leader};
 use crate::support::submit;
@@ -33,15 +33,6 @@ fn prefix_of(rows: &[String]) -> i64 {
     let totals = (0..CUSTOMERS).map(|customer| (customer, total(customer))).filter(|(_, total)| *total > 0);
     assert_eq!(rows, totals.map(|(customer, total)| format!("{length}|{customer}|{total}")).collect::<Vec<_>>());
     length
-}
-
-/// Sets a flag when it is dropped, even by a panic.
-struct Finally<'a>(&'a AtomicBool);
-
-impl Drop for Finally<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[test]

@@ -6,6 +6,7 @@ use weir_integration_tests::cluster::Cluster;
 use super::{LISTENER, ORDERS, Psql, TOTALS, append, order};
 use crate::support::capture::becomes;
 use crate::support::jobmanagers::asked;
+use crate::support::submit;
 
 #[test]
 fn a_table_is_created_altered_suspended_and_dropped() {
@@ -91,19 +92,19 @@ fn tables_with_and_without_keys_have_the_rows_of_their_queries() {
     becomes(["1|10 2|20 |6", "1|5 1|5 2|10 2|10 |3 |3", "6 10", "6", "1|1 2|1 |1", "3"], all);
     assert_eq!(psql.rows("SELECT count(*) FROM copies WHERE customer IN (1, 2) AND amount = 10"), ["2"]);
 
-    psql.fails("DROP MATERIALIZED TABLE totals", "Drop the tables that read totals first");
+    psql.fails("DROP MATERIALIZED TABLE totals", "sums");
     psql.rows("DROP MATERIALIZED TABLE sums");
     psql.fails("SELECT * FROM sums", "42P01");
     assert_eq!(psql.rows("SELECT n FROM whole"), ["6"]);
 }
 
 #[test]
-fn the_tables_of_a_failed_statement_set_can_be_dropped() {
+fn the_tables_of_a_failed_script_can_be_dropped() {
     let cluster = Cluster::start_with(1, 2, &[LISTENER]);
     let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 10)]);
     let numbers = "CREATE MATERIALIZED TABLE numbers AS SELECT CAST(REPEAT('9', customer) AS INT) AS n FROM orders";
-    psql.run(&[ORDERS, "SET 'restart-strategy.type' = 'none'", "BEGIN STATEMENT SET", TOTALS, numbers, "END"]).unwrap();
+    submit(&cluster, &[ORDERS, "SET 'restart-strategy.type' = 'none'", TOTALS, numbers].join(";"), &[]);
     becomes(["9"], || psql.rows("SELECT * FROM numbers"));
     order(&cluster, [(0, 5)]);
     becomes(true, || psql.rows("SHOW MATERIALIZED TABLES").concat().contains("FAILED"));
@@ -119,7 +120,10 @@ fn readers_are_warned_until_a_failed_table_resumes_with_its_repaired_source() {
     let cluster = Cluster::start_with(1, 2, &[LISTENER]);
     let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 10)]);
-    psql.run(&[ORDERS, TOTALS, "CREATE MATERIALIZED TABLE revenue AS SELECT SUM(total) AS total FROM totals"]).unwrap();
+    psql.rows(ORDERS);
+    // A malformed record fails the job of a script, whereas a group would count it.
+    submit(&cluster, TOTALS, &[]);
+    psql.rows("CREATE MATERIALIZED TABLE revenue AS SELECT SUM(total) AS total FROM totals");
     let strict = |query: &str| psql.run(&["SET weir_stale_tables = error", query]);
     becomes(Ok(vec!["10".to_owned()]), || strict("SELECT * FROM revenue"));
     super::append(&cluster, "test/orders", [serde_json::json!({"customer": 1, "amount": "unknown"})]);

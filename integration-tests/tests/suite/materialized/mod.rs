@@ -1,19 +1,27 @@
 //! Tests materialized tables through PostgreSQL's protocol and through the shell.
 
+mod application;
+mod catalogue;
 mod dialect;
 mod drivers;
+mod errors;
 mod failures;
+mod groups;
+mod indexes;
 mod lifecycle;
 mod lost_store;
 mod oracle;
 mod readers;
 mod security;
 mod sessions;
+mod start_modes;
+mod stored_rows;
 mod temporal_filters;
 mod views;
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;
@@ -24,6 +32,12 @@ const ORDERS: &str =
     "CREATE TABLE orders (customer INT, amount INT) WITH ('connector' = 'stream-store', 'stream' = 'test/orders')";
 const TOTALS: &str = "CREATE MATERIALIZED TABLE totals FRESHNESS = INTERVAL '0.2' SECOND AS
     SELECT customer, SUM(amount) AS total FROM orders GROUP BY customer";
+
+/// Returns a statement that creates its table in a group of that name, which other tables read through a changelog.
+fn apart(statement: &str) -> String {
+    let name = statement.split_whitespace().nth(3).expect("a name");
+    statement.replacen(&format!(" {name} "), &format!(" {name} WITH ('group' = '{name}') "), 1)
+}
 
 /// The psql client of one URL. Each call is a new session.
 struct Psql {
@@ -60,6 +74,15 @@ impl Psql {
     fn fails(&self, statement: &str, expected: &str) {
         let error = self.run(&[statement]).expect_err(statement);
         assert!(error.contains(expected), "{statement}: {error}");
+    }
+}
+
+/// Sets a flag when it is dropped, even by a panic.
+struct Finally<'a>(&'a AtomicBool);
+
+impl Drop for Finally<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
     }
 }
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use weir_integration_tests::cluster::Cluster;
 
-use super::{LISTENER, ORDERS, Psql, TOTALS, append, order};
+use super::{LISTENER, ORDERS, Psql, TOTALS, apart, append, order};
 use crate::support::capture::becomes;
 use crate::support::jobmanagers::{asked, leader};
 use crate::support::{read, submit};
@@ -24,7 +24,7 @@ fn a_reader_follows_its_table_through_changes_of_the_query() {
     let overall = || psql.rows("SELECT * FROM overall");
     order(&cluster, [(1, 10), (2, 5), (1, 7), (3, 1)]);
     psql.rows(ORDERS);
-    psql.rows(&format!("{TOTALS} {POSITIVE}"));
+    psql.rows(&apart(&format!("{TOTALS} {POSITIVE}")));
     psql.rows(OVERALL);
     becomes(["3|23"], overall);
     order(&cluster, [(3, -1), (2, 1)]);
@@ -32,7 +32,7 @@ fn a_reader_follows_its_table_through_changes_of_the_query() {
 
     let edited = cluster.write("edited.sql", &format!("{TOTALS} HAVING SUM(amount) > 1"));
     let plan = cluster.weir(&["update", "totals", &edited, "--plan"]).stdout;
-    assert!(plan.contains("replaced  the table has the new version's rows after the switch"), "{plan}");
+    assert!(plan.contains("Table(totals)  migrated  rows that fail SUM(amount) > 1 are removed"), "{plan}");
 
     let batch = "SET 'execution.runtime-mode' = 'batch';
         SELECT customer, total * factor FROM totals, (VALUES (2)) AS t (factor) ORDER BY customer";
@@ -59,10 +59,10 @@ fn a_reader_follows_its_table_through_changes_of_the_query() {
     psql.rows("DROP MATERIALIZED TABLE overall");
     psql.rows("DROP MATERIALIZED TABLE totals");
 
-    psql.rows(
+    psql.rows(&apart(
         "CREATE MATERIALIZED TABLE totals FRESHNESS = INTERVAL '3' SECOND AS
          SELECT customer, CAST(SUM(amount) AS BIGINT) AS total FROM orders WHERE customer = 2 GROUP BY customer",
-    );
+    ));
     psql.rows(OVERALL);
     becomes(["1|6"], || {
         assert_ne!(overall(), ["3|23"]);
@@ -76,7 +76,7 @@ fn a_reader_of_a_table_without_a_key_sees_each_duplicate() {
     let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 5), (2, 5), (3, 5), (4, 8)]);
     psql.rows(ORDERS);
-    psql.rows("CREATE MATERIALIZED TABLE sums AS SELECT SUM(amount) AS total FROM orders GROUP BY customer");
+    psql.rows(&apart("CREATE MATERIALIZED TABLE sums AS SELECT SUM(amount) AS total FROM orders GROUP BY customer"));
     psql.rows("CREATE MATERIALIZED TABLE counts AS SELECT total, COUNT(*) AS n FROM sums GROUP BY total");
     let counts = || psql.rows("SELECT * FROM counts ORDER BY total");
     becomes(["5|3", "8|1"], counts);
@@ -138,8 +138,8 @@ fn a_reader_that_has_failed_on_a_row_resumes_once_the_row_is_corrected() {
     let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 10), (2, 5)]);
     psql.rows(ORDERS);
-    psql.rows(TOTALS);
-    psql.rows("CREATE MATERIALIZED TABLE shares AS SELECT customer, 100 / total FROM totals");
+    psql.rows(&apart(TOTALS));
+    submit(&cluster, "CREATE MATERIALIZED TABLE shares AS SELECT customer, 100 / total FROM totals", &[]);
     let shares = || psql.rows("SELECT * FROM shares ORDER BY 1");
     becomes(["1|10", "2|20"], shares);
     order(&cluster, [(2, -5)]);
@@ -160,11 +160,11 @@ fn a_reader_shows_whole_versions_through_kills_and_a_lost_position() {
     order(&cluster, [(0, 1000)]);
     psql.rows(ORDERS);
     // A customer moves between the rows of the table, so the sum of every version is the number of customers.
-    psql.rows(
+    psql.rows(&apart(
         "CREATE MATERIALIZED TABLE totals FRESHNESS = INTERVAL '0.2' SECOND AS
          SELECT MOD(total, 10) AS digit, COUNT(*) AS total
          FROM (SELECT SUM(amount) AS total FROM orders GROUP BY customer) GROUP BY MOD(total, 10)",
-    );
+    ));
     order(&cluster, (1..100).map(|customer| (customer, customer)));
     becomes(["100"], || psql.rows("SELECT coalesce(sum(total), 0) FROM totals"));
     psql.rows(OVERALL);
@@ -202,9 +202,9 @@ fn a_reader_receives_rows_that_exceed_the_size_of_a_record() {
     order(&cluster, [(1, 9), (2, 0)]);
     psql.rows(ORDERS);
     let body = "REPEAT('abcd', SUM(amount) * 250000) AS body FROM orders GROUP BY customer HAVING SUM(amount) >= 0";
-    psql.rows(&format!("CREATE MATERIALIZED TABLE keyed AS SELECT customer, {body}"));
-    psql.rows(&format!("CREATE MATERIALIZED TABLE unkeyed AS SELECT {body}"));
-    psql.rows(&format!("CREATE MATERIALIZED TABLE by_body AS SELECT DISTINCT {body}"));
+    psql.rows(&apart(&format!("CREATE MATERIALIZED TABLE keyed AS SELECT customer, {body}")));
+    psql.rows(&apart(&format!("CREATE MATERIALIZED TABLE unkeyed AS SELECT {body}")));
+    psql.rows(&apart(&format!("CREATE MATERIALIZED TABLE by_body AS SELECT DISTINCT {body}")));
     psql.rows(
         "CREATE MATERIALIZED TABLE sizes AS SELECT COUNT(*) AS n, SUM(CHAR_LENGTH(body)) AS size
          FROM (SELECT body FROM keyed UNION ALL SELECT body FROM unkeyed UNION ALL SELECT body FROM by_body)
@@ -224,10 +224,10 @@ fn a_reader_has_the_declared_types_of_a_table() {
     let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 5), (1, 5)]);
     psql.rows(ORDERS);
-    psql.rows(
+    psql.rows(&apart(
         "CREATE MATERIALIZED TABLE typed AS SELECT customer, COLLECT(amount) AS amounts,
          CAST(TIMESTAMP '2024-01-02 03:04:05.12' AS TIMESTAMP(2)) AS seen FROM orders GROUP BY customer",
-    );
+    ));
     psql.rows("CREATE MATERIALIZED TABLE shown AS SELECT CAST(seen AS STRING) AS seen, a FROM typed, UNNEST(amounts) AS t (a)");
     becomes(["2024-01-02 03:04:05.12|5"; 2], || psql.rows("SELECT * FROM shown"));
     psql.rows("CREATE MATERIALIZED TABLE coarse (seen TIMESTAMP(0)) AS SELECT seen FROM typed");

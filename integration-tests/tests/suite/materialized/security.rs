@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use weir_integration_tests::cluster::Cluster;
 
-use super::{ORDERS, Psql, TOTALS, order};
+use super::{ORDERS, Psql, TOTALS, apart, order};
 use crate::support::capture::becomes;
 
 #[test]
@@ -16,7 +16,7 @@ fn a_token_is_the_password_and_its_revocation_ends_the_session() {
     cluster.restart_with("jobmanager", std::slice::from_ref(&listener));
     let Some(admin) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 10)]);
-    admin.run(&[ORDERS, TOTALS]).unwrap();
+    admin.run(&[ORDERS, TOTALS, "CREATE INDEX by_total ON totals (total)"]).unwrap();
     let token = |user: &str, role: &str| cluster.weir_json(&["token", "create", user, "--role", role]);
     let [reader, viewer, stranger] = [("ana", "developer:default"), ("bo", "viewer:default"), ("cy", "developer:shop")]
         .map(|(user, role)| token(user, role));
@@ -41,6 +41,8 @@ fn a_token_is_the_password_and_its_revocation_ends_the_session() {
     login(&viewer).fails("SELECT 1", "developer");
     login(&stranger).fails("SELECT 1", "developer");
     login(&reader).fails("DROP MATERIALIZED TABLE totals", "42501");
+    login(&reader).fails("CREATE INDEX ON totals (total)", "42501");
+    login(&reader).fails("DROP INDEX by_total", "42501");
 
     let mut subscriber = login(&reader).command(&["\\warn connected", "COPY (SUBSCRIBE totals) TO STDOUT"]);
     let mut subscriber = subscriber.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -62,7 +64,12 @@ fn a_reader_sees_only_its_tables_and_only_an_owner_deletes_one() {
     let Some(admin) = Psql::of(&cluster, "jobmanager") else { return };
     order(&cluster, [(1, 10)]);
     admin
-        .run(&[ORDERS, TOTALS, &TOTALS.replace("totals", "salaries"), "CREATE VIEW pay AS SELECT * FROM salaries"])
+        .run(&[
+            ORDERS,
+            TOTALS,
+            &apart(&TOTALS.replace("totals", "salaries")),
+            "CREATE VIEW pay AS SELECT * FROM salaries",
+        ])
         .unwrap();
     let [reader, operator, developer] =
         ["reader:default/totals", "operator:default", "developer:default"].map(|role| {

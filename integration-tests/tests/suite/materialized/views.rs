@@ -29,13 +29,20 @@ fn review(id: usize, stars: Option<i64>, price: Option<f64>) -> Value {
     })
 }
 
-/// Rounds a fraction and removes its trailing zeros, because a view's column has one scale for all values.
+/// Rounds a fraction and removes its trailing zeros, because floats are added in any order, and a decimal column has one
+/// scale for all values.
 fn by_value(cell: &str) -> String {
     let Some((whole, fraction)) = cell.split_once('.').filter(|_| cell.parse::<f64>().is_ok()) else {
         return cell.to_owned();
     };
     let fraction = format!("{:.12}", format!("0.{fraction}").parse::<f64>().expect(cell));
     format!("{whole}{}", fraction.trim_matches('0').trim_end_matches('.'))
+}
+
+fn by_values(rows: &[String]) -> Vec<String> {
+    let mut rows: Vec<_> = rows.iter().map(|row| row.split('|').map(by_value).collect::<Vec<_>>().join("|")).collect();
+    rows[1..].sort();
+    rows
 }
 
 /// Returns the header and the sorted rows of each statement.
@@ -45,8 +52,7 @@ fn results(psql: &Psql, statements: &[String]) -> Vec<Vec<String>> {
     let lines = psql.run(&commands).unwrap_or_else(|error| panic!("{error}"));
     let is_footer = |line: &String| line.starts_with('(') && (line.ends_with(" row)") || line.ends_with(" rows)"));
     let result = |lines: &[String]| {
-        let mut rows: Vec<_> =
-            lines.iter().map(|line| line.split('|').map(by_value).collect::<Vec<_>>().join("|")).collect();
+        let mut rows = lines.to_vec();
         rows[1..].sort();
         rows
     };
@@ -57,7 +63,9 @@ fn results(psql: &Psql, statements: &[String]) -> Vec<Vec<String>> {
 fn a_view_has_the_rows_of_its_select_after_inserts_updates_and_deletes() {
     let cluster = Cluster::start_with(1, 1, &[LISTENER]);
     let Some(psql) = Psql::of(&cluster, "jobmanager") else { return };
-    let queries: Vec<&str> = include_str!("views.sql").lines().filter(|line| !line.starts_with("--")).collect();
+    let queries_of = |file: &'static str| file.lines().filter(|line| !line.starts_with("--"));
+    let exact: Vec<&str> = queries_of(include_str!("exact-views.sql")).collect();
+    let queries: Vec<&str> = queries_of(include_str!("views.sql")).chain(exact.iter().copied()).collect();
     let stars = [Some(4), Some(5), None, Some(1), Some(4), Some(2), Some(5)];
     let prices = [Some(2.75), Some(1.6), Some(12.5), None, Some(0.99), Some(100.0), Some(7.5)];
     let rows: Vec<Value> = (0..stars.len()).map(|id| review(id, stars[id], prices[id])).collect();
@@ -82,7 +90,9 @@ fn a_view_has_the_rows_of_its_select_after_inserts_updates_and_deletes() {
         becomes([totals], || psql.rows("SELECT count(*), sum(stars), (SELECT count(*) FROM shops) FROM reviews"));
         let results = results(&psql, &pairs);
         assert_eq!(results.len(), pairs.len());
-        let different = queries.iter().zip(results.chunks(2)).filter(|(_, pair)| pair[0] != pair[1]);
+        let different = queries.iter().zip(results.chunks(2)).filter(|(query, pair)| {
+            if exact.contains(query) { pair[0] != pair[1] } else { by_values(&pair[0]) != by_values(&pair[1]) }
+        });
         let different: Vec<_> =
             different.map(|(query, pair)| format!("{query}\n{:?}\n{:?}", pair[0], pair[1])).collect();
         assert!(different.is_empty(), "{}", different.join("\n\n"));

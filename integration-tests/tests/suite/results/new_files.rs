@@ -6,7 +6,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::Value;
 use weir_integration_tests::cluster::Cluster;
+use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::workload::rows_covered;
+use weir_proto::pb::client::v1::JobState;
 use weir_types::splits::SPLITS_MAX;
 
 use crate::support::capture::becomes;
@@ -229,10 +231,35 @@ async fn a_job_that_starts_and_stops_within_a_rotation_tells_the_copy_from_an_up
     std::fs::write(path("app.log"), "4\n").unwrap();
     upload(&cluster, "tuesday.csv", b"9\n");
     std::fs::remove_file(path("monday.csv")).unwrap();
+    let script = script.replace("'csv'", "'csv', 'source.moves-by-copying' = 'false'");
     let job = submit(&cluster, &script, &["-s", savepoint["id"].as_str().expect("an id")]);
     covering(&cluster, &job, 6).await;
     cluster.weir_json(&["stop", &job]);
     assert_eq!(copied_ids(&cluster), [1, 2, 3, 4, 9, 9]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_fails_before_it_reads_a_file_that_may_have_been_moved_and_resumes_with_either_answer() {
+    for (answer, expected) in [("true", &[1, 2, 3][..]), ("false", &[1, 1, 2, 2, 3])] {
+        let cluster = Cluster::start(1, 2);
+        let script = copy_script(&cluster, ", 'source.monitor-interval' = '100 ms', 'source.quiet-period' = '1 h'");
+        upload(&cluster, "orders.csv", b"1\n2\n");
+        let job = submit(&cluster, &script, &["-p", "2"]);
+        covering(&cluster, &job, 2).await;
+
+        upload(&cluster, "archived.csv", b"1\n2\n");
+        std::fs::remove_file(cluster.path("in/orders.csv")).unwrap();
+        job_in_state(&cluster, &job, JobState::Failed).await;
+        assert!(cluster.weir(&["job", "show", &job]).stdout.contains("source.moves-by-copying"));
+
+        let script = script.replace("'csv'", &format!("'csv', 'source.moves-by-copying' = '{answer}'"));
+        let resumed = cluster.weir_json(&["resume", "-d", &job, &cluster.write("answered.sql", &script)]);
+        let job = resumed["id"].as_str().expect("an id");
+        upload(&cluster, "new.csv", b"3\n");
+        covering(&cluster, job, expected.len()).await;
+        cluster.weir_json(&["stop", job]);
+        assert_eq!(copied_ids(&cluster), expected);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,7 +28,7 @@ async fn output_is_exactly_once_with_kills_a_faulty_bucket_and_no_shared_directo
     for victim in ["tm-1", "jobmanager", "tm-2"] {
         let proxy = cluster.storage.server().proxy();
         proxy.inject("PUT", "manifest.json", Fault::Status(409), 1);
-        proxy.inject("GET", "state.arrow", Fault::TruncateResponse, 1);
+        proxy.inject("GET", ".state.", Fault::TruncateResponse, 1);
         covering(&cluster, &job, rows.len()).await;
         let more = readings(rows.len() as u64, 1_000);
         append(&cluster, "test/in", &more);

@@ -14,7 +14,7 @@ use weir_proto::pb::client::v1::JobState;
 
 use crate::support::leftovers::leaves_nothing;
 use crate::support::usage::stable_usage;
-use crate::support::{append, covering, drain, growing_script, has_read, of_sensors, read, submit};
+use crate::support::{append, covering, drain, growing_script, has_read, of_sensors, read, state_files, submit};
 
 /// Takes a checkpoint, and returns it with the number of bytes written.
 fn checkpoint(cluster: &Cluster, job: &str) -> (Value, u64) {
@@ -26,11 +26,7 @@ fn checkpoint(cluster: &Cluster, job: &str) -> (Value, u64) {
 
 /// Returns the file paths that a checkpoint's manifest lists.
 fn files(cluster: &Cluster, checkpoint: &Value) -> BTreeSet<String> {
-    let path = format!("{}/manifest.json", checkpoint["directory"].as_str().expect("a directory"));
-    let manifest: Value = serde_json::from_slice(&cluster.storage.read(&path)).expect("a manifest is JSON");
-    let operators = manifest["content"]["manifest"]["operators"].as_array().expect("operators");
-    let files = operators.iter().flat_map(|operator| operator["files"].as_array().expect("files"));
-    files.map(|file| file["path"].as_str().expect("a path").to_owned()).collect()
+    state_files(cluster, checkpoint).iter().map(|file| file["path"].as_str().expect("a path").to_owned()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

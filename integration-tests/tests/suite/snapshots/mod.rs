@@ -17,6 +17,7 @@ mod limits;
 mod policies;
 mod quotas;
 mod restore;
+mod reuse;
 mod savepoints;
 mod transcripts;
 mod update_command;

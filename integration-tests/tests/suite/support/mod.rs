@@ -171,12 +171,20 @@ pub(crate) fn manifest_of(snapshot: &Value) -> PathBuf {
     Path::new(snapshot["directory"].as_str().expect("a directory")).join("manifest.json")
 }
 
-/// Returns the state files of `snapshot` that it does not share with `without`.
+/// Returns the entries of all state files in a snapshot's manifest.
+pub(crate) fn state_files(cluster: &Cluster, snapshot: &Value) -> Vec<Value> {
+    let path = format!("{}/manifest.json", snapshot["directory"].as_str().expect("a directory"));
+    let manifest: Value = serde_json::from_slice(&cluster.storage.read(&path)).expect("a manifest is JSON");
+    let operators = manifest["content"]["manifest"]["operators"].as_array().expect("operators");
+    operators.iter().flat_map(|operator| operator["files"].as_array().expect("files")).cloned().collect()
+}
+
+/// Returns the state files and packs of `snapshot` that it does not share with `without`.
 pub(crate) fn own_files(cluster: &Cluster, snapshot: &Value, without: Option<&Value>) -> Vec<PathBuf> {
     let files = |snapshot: &Value| -> Vec<PathBuf> {
         let directory = snapshot["directory"].as_str().expect("a directory");
-        let files = cluster.weir_json(&["snapshots", "query", directory, "SELECT path FROM snapshot.files"]);
-        let paths = files.as_array().expect("rows").iter().map(|row| row["path"].as_str().expect("a path").to_owned());
+        let object = |file: Value| file["pack"]["path"].as_str().or(file["path"].as_str()).expect("a path").to_owned();
+        let paths = state_files(cluster, snapshot).into_iter().map(object);
         paths.map(|path| std::fs::canonicalize(Path::new(directory).join(path)).expect("a state file")).collect()
     };
     let shared = without.map(files).unwrap_or_default();

@@ -3,9 +3,9 @@
 use axum::http::Method;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use weir_api_json::access::{AuditEntry, Identity, Token};
 use weir_proto::pb::access::v1 as pb;
 use weir_types::Result;
-use weir_views::access::{AuditEntry, Identity, Token};
 
 use crate::cluster::metadata::now;
 use crate::http::call::{ApiCall, rpc};

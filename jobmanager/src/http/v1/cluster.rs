@@ -3,10 +3,10 @@
 use axum::http::Method;
 use serde::Deserialize;
 use utoipa::ToSchema;
+use weir_api_json::cluster::{Cluster, Member, Overview};
+use weir_api_json::list;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::cluster::{Cluster, Member, Overview};
-use weir_views::list;
 
 use crate::http::call::{ApiCall, rpc};
 use crate::http::reply::{Json, Page};

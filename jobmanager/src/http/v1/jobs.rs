@@ -6,11 +6,11 @@ use axum::http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
+use weir_api_json::diagnosis::JobDiagnosis;
+use weir_api_json::jobs::{Job, JobDetail, JobImport, JobLog, JobUpdate, JobVersion, Rescaling, SubmittedJob};
+use weir_api_json::snapshots::Snapshot;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
-use weir_views::diagnosis::JobDiagnosis;
-use weir_views::jobs::{Job, JobDetail, JobImport, JobLog, JobUpdate, JobVersion, Rescaling, SubmittedJob};
-use weir_views::snapshots::Snapshot;
 
 use super::{NameScope, comma_separated};
 use crate::http::call::{ApiCall, rpc};
@@ -251,7 +251,6 @@ async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Res
     let ResumeRequest { sql, options, allow_non_restored_state, from_now, resync_tables, plan_only } = body;
     let request = pb::ResumeJobRequest {
         plan_only,
-        skips_quotas: false,
         request_id: call.request_id(),
         job: call.path("job"),
         namespace: scope.namespace,
@@ -260,7 +259,7 @@ async fn resume_job(call: ApiCall, scope: NameScope, body: ResumeRequest) -> Res
         allow_non_restored_state,
         from_now,
         resync: resync_tables.map(|tables| pb::Resync { tables, prune: false }),
-        owner: String::new(),
+        ..pb::ResumeJobRequest::default()
     };
     Ok(Json(SubmittedJob::from(&rpc!(call.resume_job(request))?)))
 }

@@ -12,6 +12,7 @@ mod snapshots;
 mod sql;
 mod state;
 mod streams;
+mod tables;
 
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -31,6 +32,7 @@ pub(super) fn routes() -> Routes {
     sql::register(&mut routes);
     state::register(&mut routes);
     streams::register(&mut routes);
+    tables::register(&mut routes);
     routes
 }
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use axum::http::Method;
 use serde::Deserialize;
 use utoipa::ToSchema;
+use weir_api_json::quotas::{Policy, Quota, QuotaUpdate};
 use weir_proto::pb::client::v1 as pb;
 use weir_types::quota::{QuotaDimension, QuotaLimits};
 use weir_types::{Error, Result};
-use weir_views::quotas::{Policy, Quota, QuotaUpdate};
 
 use crate::http::call::{ApiCall, rpc};
 use crate::http::reply::{Json, Page, list_parameters};
@@ -40,7 +40,7 @@ async fn list_quotas(call: ApiCall, filter: QuotaFilter, _: Empty) -> Result<Pag
     let QuotaFilter { level, namespace, limited, .. } = filter;
     let request = pb::ListQuotasRequest { level, namespace, limited, skip: range.offset, limit: Some(range.limit) };
     let reply = rpc!(call.list_quotas(request))?;
-    Ok(Page { items: weir_views::list(&reply.quotas), total: reply.total })
+    Ok(Page { items: weir_api_json::list(&reply.quotas), total: reply.total })
 }
 
 #[derive(Deserialize, ToSchema)]

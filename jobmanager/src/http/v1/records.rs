@@ -22,6 +22,7 @@ use weir_types::access::Secret;
 use weir_types::ids::{Epoch, Parallelism, PartitionId, ProducerId};
 use weir_types::store::{Isolation, ProducerStamp, StreamInfo};
 use weir_types::stream::{Offset, StreamCut};
+use weir_types::writable::StreamPosition;
 use weir_types::{Error, Result};
 
 use super::pairs;
@@ -73,6 +74,8 @@ struct NewRecord {
 struct AppendResult {
     records: usize,
     partitions: Vec<AppendedBlock>,
+    /// The statement `WAIT FOR 'position'` returns once the materialized tables show these records.
+    position: String,
 }
 
 /// The records that a request appended to one partition.
@@ -105,7 +108,10 @@ async fn append_records(call: ApiCall, _: Empty, body: AppendRequest) -> Result<
             duplicate: appended.duplicate,
         })
     });
-    Ok(Json(AppendResult { records, partitions: appends.buffered(CONCURRENT_APPENDS).try_collect().await? }))
+    let partitions: Vec<AppendedBlock> = appends.buffered(CONCURRENT_APPENDS).try_collect().await?;
+    let end = |block: &AppendedBlock| (PartitionId(block.partition), Offset(block.offset).plus(block.records.into()));
+    let position = StreamPosition { stream: stream.clone(), cut: StreamCut(partitions.iter().map(end).collect()) };
+    Ok(Json(AppendResult { records, partitions, position: position.to_string() }))
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use axum::http::Method;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
+use weir_api_json::inputs::ReplicationSlot;
+use weir_api_json::list;
+use weir_api_json::snapshots::{
+    DeletedSnapshot, Explanation, Garbage, Snapshot, SnapshotProgress, SnapshotRemoval, Verification,
+};
 use weir_proto::pb::client::v1 as pb;
 use weir_state::verify::Report;
 use weir_types::Result;
-use weir_views::inputs::ReplicationSlot;
-use weir_views::list;
-use weir_views::snapshots::{
-    DeletedSnapshot, Explanation, Garbage, Snapshot, SnapshotProgress, SnapshotRemoval, Verification,
-};
 
 use super::{NameScope, comma_separated, pairs};
 use crate::http::call::{ApiCall, rpc};

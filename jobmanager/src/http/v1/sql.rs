@@ -76,7 +76,7 @@ async fn execute_statement(call: ApiCall, _: Empty, statement: Statement) -> Res
         options,
         namespace,
         owner,
-        target_query: None,
+        ..Default::default()
     };
     let replies = call.execute(request).await?;
     let rows_left = max_rows.unwrap_or(usize::MAX);
@@ -111,7 +111,10 @@ impl ResultRelay {
                     }
                     self.output.send(Event::Job((&job).into())).await?;
                 }
-                Some(ExecuteEvent::Rows(rows)) => {
+                Some(ExecuteEvent::Rows(mut rows)) => {
+                    if !rows.warnings.is_empty() {
+                        self.output.send(Event::Warning { warnings: std::mem::take(&mut rows.warnings) }).await?;
+                    }
                     self.send_rows(rows).await?;
                     if self.rows_left == 0 {
                         break Completion { truncated: !ends_at_own_limit, ..Completion::default() };
@@ -196,11 +199,18 @@ async fn list_tables(call: ApiCall, filter: TableFilter, _: Empty) -> Result<Pag
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-struct TableScope {
+pub(super) struct TableScope {
     #[serde(default)]
     namespace: String,
     #[serde(default)]
     database: String,
+}
+
+impl TableScope {
+    /// Returns the default database of a namespace.
+    pub(super) fn of(namespace: &str) -> Self {
+        Self { namespace: namespace.to_owned(), database: String::new() }
+    }
 }
 
 /// A declared table or view with its columns.
@@ -213,12 +223,17 @@ struct Table {
 
 async fn get_table(call: ApiCall, scope: TableScope, _: Empty) -> Result<Json<Table>> {
     let name = call.path("table");
-    let columns = show(&call, scope, format!("DESCRIBE `{}`", name.replace('`', "``"))).await?;
+    let columns = show(&call, scope, describe_statement(&name)).await?;
     Ok(Json(Table { name, columns }))
 }
 
+/// Returns the statement that lists the columns of a table.
+pub(super) fn describe_statement(table: &str) -> String {
+    format!("DESCRIBE `{}`", table.replace('`', "``"))
+}
+
 /// Returns the rows of a SHOW or DESCRIBE statement.
-async fn show(call: &ApiCall, scope: TableScope, statement: String) -> Result<Vec<Value>> {
+pub(super) async fn show(call: &ApiCall, scope: TableScope, statement: String) -> Result<Vec<Value>> {
     let session = Some(pb::Session { database: scope.database, ..Default::default() });
     let request = pb::ExecuteRequest { statement, session, namespace: scope.namespace, ..Default::default() };
     match call.execute(request).await?.try_next().await?.and_then(|reply| reply.event) {

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use axum::http::Method;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
+use weir_api_json::streams::{Group, Stream, StreamEntry, StreamPin};
 use weir_types::ids::{PartitionId, PinHolder, TransactionId};
 use weir_types::store::{Durability, Retention, StreamOptions};
 use weir_types::stream::{Offset, StreamCut, StreamName};
 use weir_types::{Code, Result};
-use weir_views::streams::{Group, Stream, StreamEntry, StreamPin};
 
 use crate::http::call::ApiCall;
 use crate::http::reply::{EncodedJson, Json, Page, json_line, list_parameters};

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 use weir_coordination::checkpoint::SubtaskKey;
 use weir_coordination::leader::{Event, Prepared};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_store_client::StoreClient;
 use weir_types::deployment::Placement;
 use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};

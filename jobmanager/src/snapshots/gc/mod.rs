@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use weir_net::outbound::Retry;
 use weir_proto::pb::client::v1 as pb;
-use weir_replication::Node;
+use weir_raft_log::Node;
 use weir_service::Shutdown;
 use weir_state::store::upload_target;
 use weir_store_client::StoreClient;

@@ -1,5 +1,8 @@
 //! Tests that arbitrary command sequences have the same effect on every replica, and round-trip through their encoding.
 
+use weir_coordination::metadata::{ChangeIndexes, IndexChange};
+use weir_types::index::{IndexColumn, TableIndex};
+
 use weir_types::quota::QuotaDimension;
 
 use weir_coordination::metadata::{ArtifactChange, ArtifactKey, ImportedJob, JobImport};
@@ -102,10 +105,30 @@ fn artifact() -> impl Strategy<Value = Command> {
         .prop_map(|(hash, change)| Command::Artifact(ArtifactKey { namespace: "shop".into(), hash }, change))
 }
 
+fn change_indexes() -> impl Strategy<Value = Command> {
+    let column = ("[a-c]", any::<[bool; 2]>()).prop_map(|(name, [is_descending, nulls_first])| IndexColumn {
+        name,
+        is_descending,
+        nulls_first,
+    });
+    let created = ("[a-c]?", prop::collection::vec(column, 1..3))
+        .prop_map(|(name, columns)| IndexChange::Create(TableIndex { name, table: "t".into(), columns }));
+    let dropped = prop::collection::vec("[a-c]", 1..3).prop_map(IndexChange::Drop);
+    (prop_oneof![created, dropped], any::<bool>()).prop_map(|(change, is_conditional)| {
+        Command::ChangeIndexes(Box::new(ChangeIndexes {
+            request: None,
+            namespace: "default".into(),
+            change,
+            is_conditional,
+        }))
+    })
+}
+
 fn declare() -> impl Strategy<Value = Command> {
     let change = (prop::sample::select(ObjectKind::ALL.to_vec()), "[a-c]", "[x-z]", 0u32..3);
     let change = change.prop_map(|(kind, name, text, how)| {
-        let declared = Declaration { kind, name: name.clone(), text, database: "d".to_owned() };
+        let declared =
+            Declaration { kind, name: name.clone(), text, database: "d".to_owned(), inputs: Default::default() };
         match how {
             0 => DeclarationChange::Create(declared),
             1 => DeclarationChange::Replace(declared),
@@ -181,7 +204,7 @@ fn command() -> impl Strategy<Value = Command> {
             policy,
             by: "ada".into()
         }),
-        prop_oneof![declare(), artifact()],
+        prop_oneof![declare(), change_indexes(), artifact()],
         access(),
         (kind(), 1u64..8, any::<bool>()).prop_map(|(kind, number, is_stalled)| Command::SetStalled {
             snapshot: snapshot(kind, number),

@@ -33,6 +33,7 @@ impl From<&JobOptions> for pb::JobOptions {
             state_migrations,
             functions,
             overrides,
+            table_group,
             other,
         } = options;
         Self {
@@ -53,6 +54,7 @@ impl From<&JobOptions> for pb::JobOptions {
             partition_lateness: *has_partition_lateness,
             reset_watermarks_ahead_ms: *reset_ahead_ms,
             overrides: overrides.clone(),
+            table_group: table_group.clone(),
             other: other.clone().into_iter().collect(),
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
@@ -115,6 +117,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             partition_lateness,
             reset_watermarks_ahead_ms,
             overrides,
+            table_group,
             other,
             full_checkpoints,
             restart,
@@ -145,6 +148,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
                 reset_ahead_ms: reset_watermarks_ahead_ms,
             },
             overrides,
+            table_group,
             other: other.into_iter().collect(),
             checkpoints_incremental: !full_checkpoints,
             state_ttl_ms,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use weir_types::event_time::WatermarkLimits;
 use weir_types::graph::{ConnectorSpec, PushedFilter, SinkSpec, SourceSpec, WatermarkSpec};
+use weir_types::materialized::TableLineage;
 use weir_types::{Error, Result};
 
 use super::{column, columns, indices, required, schema_from_wire, schema_to_wire, unknown};
@@ -151,13 +152,17 @@ impl TryFrom<pb::Source> for SourceSpec {
 
 impl From<&SinkSpec> for pb::Sink {
     fn from(sink: &SinkSpec) -> Self {
-        let SinkSpec { table, connector, metadata, primary_key, ignores_update_before } = sink;
+        let SinkSpec { table, connector, metadata, primary_key, ignores_update_before, lineage } = sink;
         Self {
             table: table.clone(),
             connector: Some(connector.into()),
             metadata: metadata_to_wire(metadata),
             primary_key: columns(primary_key),
             ignores_update_before: *ignores_update_before,
+            table_id: lineage.id.clone(),
+            table_inputs: lineage.inputs.clone(),
+            table_functions: lineage.functions.clone(),
+            table_digest: lineage.digest,
         }
     }
 }
@@ -166,13 +171,29 @@ impl TryFrom<pb::Sink> for SinkSpec {
     type Error = Error;
 
     fn try_from(sink: pb::Sink) -> Result<Self> {
-        let pb::Sink { table, connector, metadata, primary_key, ignores_update_before } = sink;
+        let pb::Sink {
+            table,
+            connector,
+            metadata,
+            primary_key,
+            ignores_update_before,
+            table_id,
+            table_inputs,
+            table_functions,
+            table_digest,
+        } = sink;
         Ok(Self {
             table,
             connector: required(connector, "connector")?.try_into()?,
             metadata: metadata_from_wire(metadata),
             primary_key: indices(primary_key),
             ignores_update_before,
+            lineage: TableLineage {
+                id: table_id,
+                inputs: table_inputs,
+                functions: table_functions,
+                digest: table_digest,
+            },
         })
     }
 }

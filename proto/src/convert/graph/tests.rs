@@ -93,6 +93,12 @@ fn sink() -> OperatorSpec {
         metadata: BTreeMap::from([(1, "key".to_owned())]),
         primary_key: vec![0, 1],
         ignores_update_before: true,
+        lineage: weir_types::materialized::TableLineage {
+            id: Some("7".to_owned()),
+            inputs: vec!["t".to_owned()],
+            functions: vec!["f".to_owned()],
+            digest: Some(3),
+        },
     })
 }
 
@@ -117,6 +123,7 @@ fn graph() -> JobGraph {
             checkpoint_retention: CheckpointRetention::IfFailedOrCancelled,
             restart: RestartStrategy::FailureRate { failures_max: 3, interval_ms: 2, delay_ms: 1 },
             state_ttl_ms: 5,
+            table_group: Some("sales".to_owned()),
             overrides: BTreeMap::from([("table.exec.state.ttl".to_owned(), "5 ms".to_owned())]),
             functions: BTreeMap::new(),
             state_migrations: BTreeMap::from([(
@@ -160,7 +167,8 @@ fn graph() -> JobGraph {
             edge(2, Output::Main, 4, Exchange::Rebalance),
             edge(3, Output::Main, 4, Exchange::Forward),
             edge(3, Output::Late, 5, Exchange::Forward),
-        ],
+        ]
+        .into(),
         expression_version: "datafusion-proto 55".to_owned(),
     }
 }

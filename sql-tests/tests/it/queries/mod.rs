@@ -3,7 +3,9 @@
 mod batch_mode;
 mod beyond_memory;
 mod change_events;
+mod changelog_functions;
 mod computed;
+mod conflicts;
 mod declarations;
 mod edges;
 mod firsts;

@@ -1,7 +1,7 @@
 //! Tests that the memory that an operator reports is close to the memory that it has allocated.
 
 use weir_dataflow::element::{Batch, Watermark};
-use weir_dataflow::operator::{Collector, Progress};
+use weir_operators::operator::{Collector, Progress};
 use weir_types::Result;
 use weir_types::graph::Output;
 

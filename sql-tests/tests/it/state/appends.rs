@@ -1,8 +1,8 @@
 //! Tests that rows are appended to large spilled keys without loading them, and that the results stay the same.
 
 use weir_dataflow::element::Watermark;
-use weir_dataflow::operator::Keyed;
 use weir_dataflow::spill::Spilling;
+use weir_operators::operator::Keyed;
 use weir_types::key_range::KeyRange;
 
 use crate::state::harness::{Machine, Row, START_MS, Step, Subject, TTL, take};

@@ -1,7 +1,7 @@
 //! Tests that the watermark frees the keys that contain an event time.
 
 use weir_dataflow::element::RowOp;
-use weir_dataflow::operator::Operator;
+use weir_operators::operator::Operator;
 
 use crate::state::harness::Subject;
 use crate::state::pipeline::Pipeline;

@@ -1,7 +1,7 @@
 //! Tests that the work of a `DISTINCT` list over a long frame follows the size of its result.
 
 use weir_dataflow::element::{Batch, Watermark};
-use weir_dataflow::operator::{Collector, Progress};
+use weir_operators::operator::{Collector, Progress};
 use weir_types::Result;
 use weir_types::graph::Output;
 

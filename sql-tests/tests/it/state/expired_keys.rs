@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use weir_dataflow::element::RowOp;
-use weir_dataflow::operator::Operator;
+use weir_operators::operator::Operator;
 use weir_testkit::size::sized;
 
 use crate::state::harness::{Random, START_MS, Subject, TTL};

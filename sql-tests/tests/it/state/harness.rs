@@ -13,9 +13,9 @@ use tokio::runtime::Handle;
 use weir_dataflow::clock::Clock;
 use weir_dataflow::element::{Batch, Watermark};
 use weir_dataflow::memory::{MemoryAccount, MemoryBudget};
-use weir_dataflow::operator::{Collector, Frozen, Keyed, Operator, Progress};
 use weir_dataflow::spill::{Make, SpillSpace, Spilling, StoredState};
 use weir_dataflow::subtask::keyed_maker;
+use weir_operators::operator::{Collector, Frozen, Keyed, Operator, Progress};
 use weir_sql::{PlanContext, plan};
 use weir_sql_tests::rows::{op, texts};
 use weir_state::key_hash::hash_keys;
@@ -273,7 +273,16 @@ pub(crate) async fn finish<S: Stage + ?Sized>(operator: &mut S, mut call: impl F
         // Merges are started by tasks of this runtime.
         tokio::task::yield_now().await;
         poll_fn(|cx| operator.poll_ready(cx)).await;
+        await_earlier_disk_tasks().await;
     }
+}
+
+/// With [one disk thread](with_one_disk_thread), waits for the merges that have been started. Otherwise, the speed of that thread
+/// would decide at which step the operator adopts a merged run, and thus how large its files are.
+pub(crate) async fn await_earlier_disk_tasks() {
+    tokio::task::yield_now().await;
+    tokio::task::spawn_blocking(|| ()).await.expect("a running runtime");
+    tokio::task::yield_now().await;
 }
 
 pub(crate) async fn take(operator: &mut (impl Stage + ?Sized), step: &Step) -> Vec<String> {
@@ -354,6 +363,8 @@ impl Checkpoints {
         self.taken += 1;
         let store = self.store();
         let prefix = format!("../shared/{}", self.taken);
+        // The files of a checkpoint with copies of unrestored keys do not form runs.
+        let is_restoring = unrestored.is_some();
         let runs = match spilled.as_slice() {
             [] => write_increment(tables, &self.base, &store, &prefix, &|| true),
             spilled => write_spilled_increment(spilled, &self.base, &store, &prefix, &|| true),
@@ -364,6 +375,7 @@ impl Checkpoints {
             files.extend(keys.write(&store, &prefix, &|| true).expect("a writable directory"));
         }
         (self.base, self.since) = match (completes, self.since) {
+            (true, _) if is_restoring => (Runs::default(), Since::LastFreeze),
             (true, _) => (runs, Since::LastFreeze),
             (false, Since::Start) => (Runs::default(), Since::Start),
             (false, _) => (self.base.clone(), Since::SameAsLast),

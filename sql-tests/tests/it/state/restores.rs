@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weir_dataflow::element::Watermark;
 use weir_dataflow::memory::SnapshotAccount;
-use weir_dataflow::operator::Operator;
+use weir_operators::operator::Operator;
 use weir_state::memory::uncounted;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;

@@ -9,7 +9,7 @@ use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use arrow::compute::cast;
 use arrow_schema::{DataType, SchemaRef};
 use weir_dataflow::element::{Batch, Watermark};
-use weir_dataflow::operator::{Operator, Timing};
+use weir_operators::operator::{Operator, Timing};
 use weir_state::memory::uncounted;
 use weir_types::key_range::KeyRange;
 

@@ -6,12 +6,13 @@
 //! `cargo xtask steady` runs more rounds, with another seed.
 
 use weir_dataflow::element::Watermark;
-use weir_dataflow::operator::Operator;
+use weir_operators::operator::Operator;
 use weir_types::key_range::KeyRange;
 use weir_types::snapshot::OperatorSnapshot;
 
 use crate::state::harness::{
-    Checkpoints, Machine, Random, Row, START_MS, Step, Subject, TTL, halves, take, with_one_disk_thread,
+    Checkpoints, Machine, Random, Row, START_MS, Step, Subject, TTL, await_earlier_disk_tasks, halves, take,
+    with_one_disk_thread,
 };
 use crate::state::spilled::{lasting, waiting, windows};
 
@@ -84,10 +85,12 @@ async fn run(subject: &Subject, query: &str, keys: Keys, memory: u64) {
     for round in 0..rounds {
         for step in steps(subject, keys, round, &mut random) {
             take(&mut operator, &step).await;
+            await_earlier_disk_tasks().await;
         }
         sizes[0].push(operator.state_bytes());
         last = checkpoints.take(&mut operator, true).await;
         checkpoints.retain(&last);
+        await_earlier_disk_tasks().await;
         sizes[1].push(machine.disk.used());
         sizes[2].push(last.files.iter().map(|file| file.bytes).sum());
     }

@@ -18,7 +18,7 @@ fn script(text: &str) -> Script {
 
 /// Returns a job that `weir apply` has deployed, and that has been rescaled since.
 fn applied(state: JobState) -> ObservedJob {
-    let options = [(APPLY_DIGEST.to_owned(), script(&text()).digest)].into();
+    let options = [(APPLY_DIGEST.to_owned(), script(&text()).digest())].into();
     ObservedJob {
         summary: pb::JobSummary { state: state.into(), parallelism_wanted: 7, ..pb::JobSummary::default() },
         current: pb::JobVersion { sql: weir_sql::without_secrets(&text()), options, ..pb::JobVersion::default() },
@@ -80,6 +80,25 @@ fn a_finished_job_is_not_run_again() {
     let job = applied(JobState::Finished);
     assert_eq!(step_of(&text(), &job, true), Some(Step::Unchanged));
     assert_eq!(step_of(INSERT, &job, false), None);
+}
+
+#[test]
+fn a_forgotten_job_is_not_run_again_whatever_happens_to_its_inputs() {
+    let forgotten = |finished_digest| Observed::Forgotten(pb::SinkWriter { finished_digest, ..Default::default() });
+    let finished = forgotten(Some(format!("{}.earlier-inputs", script(&text()).digest())));
+    assert_eq!(step("a", &script(&text()), &finished, true), Ok(Step::Unchanged));
+    for observed in [finished, forgotten(None)] {
+        let steps = [false, true].map(|consent| step("a", &script(INSERT), &observed, consent).ok());
+        assert_eq!(steps, [None, Some(Step::Submit)]);
+    }
+}
+
+#[test]
+fn changed_inputs_update_a_running_job_but_not_a_finished_one() {
+    let mut script = script(&text());
+    "other".clone_into(&mut script.inputs_digest);
+    let step_in = |state| step("a", &script, &Observed::Job(Box::new(applied(state))), false);
+    assert_eq!([JobState::Running, JobState::Finished].map(step_in), [Ok(UPDATE), Ok(Step::Unchanged)]);
 }
 
 #[test]

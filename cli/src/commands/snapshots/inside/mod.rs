@@ -7,13 +7,13 @@ mod report;
 use std::path::Path;
 
 use serde_json::json;
+use weir_api_json::snapshots::Verification;
 use weir_inspect::export::{self, Format};
 use weir_inspect::summary::{self, Depth};
 use weir_inspect::{Report, Snapshot, names};
 use weir_proto::pb::client::v1::SnapshotInput;
 use weir_types::spelling::plural;
 use weir_types::{Code, Error, Result};
-use weir_views::snapshots::Verification;
 
 use super::{inputs, named};
 use crate::args::Global;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use weir_connector_kinds::file_schema::FileSchema;
+use weir_connector_kinds::formats::CSV_SKIP_LINES;
 use weir_formats::DecodeError;
 use weir_formats::charset::Charset;
 use weir_formats::csv_fields::Marks;
@@ -11,6 +12,7 @@ use weir_formats::lines::{Framing, RecordReader, State};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
+use super::title;
 use crate::inference::column_type::{FIELDS_MAX, too_many_fields};
 use crate::inference::sample::TextPrefix;
 
@@ -33,6 +35,7 @@ const FIELD_BYTES_MAX: usize = 1100;
 pub(super) struct Dialect {
     marks: Marks,
     skips_empty_rows: bool,
+    title_lines: u64,
 }
 
 /// How well a dialect fits a file. A greater value is better.
@@ -48,7 +51,7 @@ struct Score {
 
 /// The unquoted fields of a record, and the line on which it begins.
 pub(super) struct Record {
-    line: u64,
+    pub(super) line: u64,
     pub(super) fields: Vec<String>,
     /// Whether a field contains a quote without beginning with one.
     has_stray_quote: bool,
@@ -56,7 +59,7 @@ pub(super) struct Record {
 
 impl Record {
     /// Returns whether the record has `width` fields, apart from a trailing delimiter.
-    fn has_width(&self, width: usize) -> bool {
+    pub(super) fn has_width(&self, width: usize) -> bool {
         self.fields.len() == width || (self.fields.len() == width + 1 && self.fields[width].is_empty())
     }
 
@@ -73,7 +76,7 @@ impl Record {
         // Below a title, every record has the wrong width, so none would be tolerated.
         let hint = match is_exception && width > 1 {
             true => "Correct the record, or tolerate such records with 'csv.ignore-parse-errors'.".to_owned(),
-            false => format!("Remove any title above the header, or set '{DELIMITER}'."),
+            false => format!("Correct the file, or set '{DELIMITER}' to the character between its fields."),
         };
         Err(Error::new(Code::MalformedRecord, message).with_hint(hint))
     }
@@ -94,8 +97,20 @@ impl Dialect {
         if prefix.text.contains('\0') {
             return Err(Error::new(Code::MalformedRecord, "the file is not text").with_hint("Set the option 'format'."));
         }
-        let given = Self::of_options(table)?;
-        let delimiters = if table.text(DELIMITER).is_some() { &[given.marks.delimiter][..] } else { &DELIMITERS[..] };
+        let mut given = Self::of_options(table)?;
+        let separator = title::declared_separator(prefix);
+        if separator.is_some() && table.text(CSV_SKIP_LINES).is_none() {
+            given.title_lines = 1;
+            schema.options.insert(CSV_SKIP_LINES.to_owned(), "1".to_owned());
+        }
+        if let Some(separator) = separator.filter(|_| table.text(DELIMITER).is_none()) {
+            given.marks.delimiter = separator;
+        }
+        let delimiters = if table.text(DELIMITER).is_some() || separator.is_some() {
+            &[given.marks.delimiter][..]
+        } else {
+            &DELIMITERS[..]
+        };
         let candidates: Vec<(Score, Self)> = delimiters
             .iter()
             .map(|&delimiter| given.with_marks(Marks { delimiter, ..given.marks }).refine(prefix, table))
@@ -115,7 +130,8 @@ impl Dialect {
                 "several delimiters fit the file, and '{delimiter}' is used; set '{DELIMITER}' to decide"
             ));
         }
-        let mut body = prefix.text.lines().skip_while(|line| line.starts_with('#') || line.trim().is_empty());
+        schema.warnings.extend(dialect.padded_title_warning(prefix).filter(|_| table.text(CSV_SKIP_LINES).is_none()));
+        let mut body = dialect.lines(prefix).skip_while(|line| line.starts_with('#') || line.trim().is_empty());
         let has_unseen_lines = !prefix.is_whole_file || file_count > 1;
         if marks.has_comments
             && !given.marks.has_comments
@@ -141,7 +157,60 @@ impl Dialect {
     }
 
     fn of_options(table: &ConnectorSpec) -> Result<Self> {
-        Ok(Self { marks: Marks::of(table)?, skips_empty_rows: table.boolean(IGNORE_EMPTY_ROWS, false)? })
+        Ok(Self {
+            marks: Marks::of(table)?,
+            skips_empty_rows: table.boolean(IGNORE_EMPTY_ROWS, false)?,
+            title_lines: table.integer(CSV_SKIP_LINES, 0)?,
+        })
+    }
+
+    /// Returns the lines of a sample that follow its title.
+    pub(super) fn lines(self, prefix: &TextPrefix) -> impl Iterator<Item = &str> {
+        prefix.text.lines().skip(usize::try_from(self.title_lines).unwrap_or(usize::MAX))
+    }
+
+    /// Returns a warning if the first record has text in its first field only, as a title has that a spreadsheet has padded.
+    fn padded_title_warning(self, prefix: &TextPrefix) -> Option<String> {
+        let first = self.records(prefix).next()?.ok()?;
+        let (text, padding) = first.fields.split_first()?;
+        if !text.contains(char::is_alphabetic) || padding.iter().any(|field| !field.trim().is_empty()) {
+            return None;
+        }
+        let lines = title::lines_before_header(self.records(prefix), first.fields.len())?;
+        Some(format!(
+            "the lines before line {} may be a title; set '{CSV_SKIP_LINES}' to '{lines}' to skip them, or to '{}' to read them",
+            lines + 1,
+            self.title_lines
+        ))
+    }
+
+    /// Gives the error of a file the hint for its cause, if that is another delimiter or a title.
+    pub(super) fn explain(self, error: Error, prefix: &TextPrefix, table: &ConnectorSpec) -> Error {
+        if error.code != Code::MalformedRecord {
+            return error;
+        }
+        let own = self.score(prefix);
+        let fits_better = |delimiter: &u8| {
+            let score = self.with_marks(Marks { delimiter: *delimiter, ..self.marks }).score(prefix);
+            score.is_consistent && score.width > own.width
+        };
+        if let Some(other) = DELIMITERS.into_iter().find(fits_better) {
+            let [used, other] = [self.marks.delimiter, other].map(|delimiter| char::from(delimiter).escape_default());
+            let origin = if table.text(DELIMITER).is_some() { "table" } else { "first file" };
+            return error.with_hint(format!(
+                "This file has the delimiter '{other}', but the {origin} has '{used}'. Select the files of this kind with a \
+                 pattern, and read them with '{DELIMITER}' = '{other}'."
+            ));
+        }
+        let is_first_narrower =
+            self.records(prefix).next().is_some_and(|first| first.is_ok_and(|first| first.fields.len() < own.width));
+        match title::lines_before_header(self.records(prefix), own.width).filter(|_| is_first_narrower) {
+            Some(lines) => error.with_hint(format!(
+                "If the lines before line {} are a title, set '{CSV_SKIP_LINES}' = '{lines}'.",
+                lines + 1
+            )),
+            None => error,
+        }
     }
 
     fn with_marks(self, marks: Marks) -> Self {
@@ -184,7 +253,7 @@ impl Dialect {
         let variants = [
             (true, self),
             (
-                is_open(COMMENTS) && prefix.text.starts_with('#'),
+                is_open(COMMENTS) && self.lines(prefix).next().is_some_and(|line| line.starts_with('#')),
                 self.with_marks(Marks { has_comments: true, ..self.marks }),
             ),
             (
@@ -230,7 +299,8 @@ impl Dialect {
         is_whole_file: bool,
     ) -> impl Iterator<Item = Result<Record>> {
         let marks = self.marks;
-        let mut reader = Some(RecordReader::new(text, Framing::Csv { marks, has_empty: false }, 0));
+        let mut reader =
+            Some(RecordReader::new(text, Framing::Csv { marks, has_empty: false }, 0).after_title(self.title_lines));
         let records = std::iter::from_fn(move || {
             let chunk = match reader.as_mut()?.next_chunk(1).transpose()? {
                 Ok(chunk) => chunk,

@@ -4,7 +4,7 @@
 //! counts only if some value rules out the other one, because `1,500` has two values. Groups of digits count only in
 //! a column that also has a fraction, because `103,104,105` may be a list or an identifier.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use weir_connector_kinds::file_schema::FileSchema;
@@ -15,10 +15,13 @@ use weir_types::graph::ConnectorSpec;
 
 use super::dialect::DELIMITER;
 use crate::inference::column_type::{ColumnType, OnConflict};
-use crate::inference::scalars;
+use crate::inference::{is_overridden, scalars};
 
 /// The characters that occur in formatted numbers, but not in other strings of digits such as versions.
 const NOTATION_MARKS: [char; 6] = [',', '%', '$', '€', '£', '¥'];
+
+/// The number of distinct fractions of a column whose spellings are compared.
+const SPELLINGS_MAX: usize = 256;
 
 /// The markers that a table sets, or else the usual ones.
 pub(super) struct NullMarkers<'t>(Option<&'t str>);
@@ -56,6 +59,14 @@ pub(super) struct Notation {
     has_fraction: [bool; 2],
     /// Whether some value is not an IPv4 address.
     has_non_address: bool,
+    /// Whether some value is an integer in plain notation.
+    has_integer: bool,
+    /// Whether some ambiguous number ends with a zero, as `1.500` does.
+    has_padded_group: bool,
+    /// The length with which each fraction was first written, by its digits without trailing zeros.
+    spellings: BTreeMap<String, usize>,
+    /// The first evidence that the numbers may be codes or versions, as a clause.
+    code_evidence: Option<String>,
 }
 
 impl Notation {
@@ -67,6 +78,11 @@ impl Notation {
         let converted = DecimalSeparator::ALL.map(|separator| separator.to_plain(value));
         if converted.iter().all(Option::is_some) && converted[0] != converted[1] {
             self.ambiguous_number.get_or_insert_with(|| value.to_owned());
+            self.has_padded_group |= value.ends_with('0');
+        }
+        self.has_integer |= matches!(own, Some(ColumnType::Integer { .. }));
+        if self.code_evidence.is_none() && matches!(own, Some(ColumnType::Fraction { .. })) {
+            self.code_evidence = self.examine_spelling(value);
         }
         for (has_fraction, plain) in self.has_fraction.iter_mut().zip(&converted) {
             *has_fraction |= plain.as_ref().is_some_and(|plain| plain.contains('.'));
@@ -84,6 +100,40 @@ impl Notation {
             column.merge(number.unwrap_or(ColumnType::String), OnConflict::UseString)?;
         }
         Ok(())
+    }
+
+    /// Returns why a number in plain notation may be a code or a version.
+    fn examine_spelling(&mut self, value: &str) -> Option<String> {
+        if value.contains(['e', 'E']) {
+            // Programs print an exponent with a sign, or after a fraction.
+            return (!value.contains(['.', '+', '-'])).then(|| format!("'{value:.40}' may be a code"));
+        }
+        let shortest = value.trim_end_matches('0');
+        if !value.contains('.') || shortest.ends_with('.') {
+            return None;
+        }
+        if self.spellings.len() < SPELLINGS_MAX {
+            self.spellings.entry(shortest.to_owned()).or_insert(value.len());
+        }
+        let length = *self.spellings.get(shortest).filter(|length| **length != value.len())?;
+        let first = format!("{shortest:0<length$}");
+        Some(format!("'{first:.40}' and '{value:.40}' may be different versions"))
+    }
+
+    /// Returns a warning if reading the column `name` as numbers of `sql_type` may be a mistake.
+    pub(super) fn code_warning(&self, name: &str, sql_type: &ColumnType) -> Option<String> {
+        Some(format!(
+            "column {name} is read as numbers, but {}; set 'fields.{name}.type' to 'STRING' or '{sql_type}' to decide",
+            self.code_evidence.as_ref()?
+        ))
+    }
+
+    /// Returns a value such as `1.500` if the points in a column of plain numbers may separate thousands. Between commas that is
+    /// likely only beside an integer, because a program that prints the fraction `1.500` also prints `980.000`.
+    fn possible_thousands(&self, has_other_delimiter: bool) -> Option<&str> {
+        let is_open = self.formatted_number.is_none() && DecimalSeparator::ALL.into_iter().all(|any| self.fits(any));
+        let is_likely = has_other_delimiter || (self.has_integer && self.has_padded_group);
+        self.ambiguous_number.as_deref().filter(|_| is_open && is_likely)
     }
 
     fn fits(&self, separator: DecimalSeparator) -> bool {
@@ -157,7 +207,21 @@ pub(super) fn choose_types(
         evidence().any(|column| column.formatted_number.is_some() && column.fits(*separator) && is_decided(column))
     };
     let declared = DecimalSeparator::of(table, CSV_DECIMAL_SEPARATOR);
-    let Some(separator) = declared.or(detected.filter(is_needed)) else { return };
+    let Some(separator) = declared.or(detected.filter(is_needed)) else {
+        // A number such as `0.5` in another column shows that the file has decimal points.
+        let open = columns
+            .iter()
+            .zip(names)
+            .filter(|(_, name)| detected != Some(DecimalSeparator::Point) && !is_overridden(table, name));
+        schema.warnings.extend(open.filter_map(|(column, name)| {
+            Some(format!(
+                "the value '{}' of column {name} is read as a fraction, but its point may separate thousands; set \
+                 '{CSV_DECIMAL_SEPARATOR}' to '.' for fractions, or to ',' for thousands",
+                column.possible_thousands(has_other_delimiter)?
+            ))
+        }));
+        return;
+    };
     let symbol = separator.symbol();
     schema.options.insert(CSV_DECIMAL_SEPARATOR.to_owned(), symbol.to_string());
     let has_numbers = |column: &Notation| column.fits(separator) && (declared.is_some() || !column.has_only_groups());
@@ -185,5 +249,9 @@ fn is_formatted_number(value: &str) -> bool {
             || NOTATION_MARKS.contains(&character)
             || matches!(character, '.' | '-' | '(' | ')' | ' ' | '\u{a0}')
     };
-    value.contains(NOTATION_MARKS) && value.bytes().any(|byte| byte.is_ascii_digit()) && value.chars().all(is_numeric)
+    // With a fraction, a number may have spaces between its groups.
+    let has_spaced_groups = value.contains(' ') && DecimalSeparator::Point.to_plain(&format!("{value}.0")).is_some();
+    (has_spaced_groups || value.contains(NOTATION_MARKS))
+        && value.bytes().any(|byte| byte.is_ascii_digit())
+        && value.chars().all(is_numeric)
 }

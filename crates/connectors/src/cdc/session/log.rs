@@ -154,6 +154,7 @@ impl<D: Database> Session<'_, D> {
 
     /// Ends the session before a change of a table that cannot be represented.
     async fn end_before(&self, table: usize, error: Error, buffers: &mut TableBuffers<D::Row>) -> Result<()> {
+        let error = self.feeds[table].confined(error);
         // Tables that halt together stay at their last common commit. If a part of a large transaction has been sent
         // since, they are at least at the same change.
         if self.feeds[table].halts_on(&error) && !(self.has_epochs && self.is_at_one_commit()) {
@@ -172,17 +173,16 @@ impl<D: Database> Session<'_, D> {
 
     async fn flush(&self, table: usize, buffer: &mut TableBuffer<D::Row>) -> Result<()> {
         let feed = &self.feeds[table];
+        let blame = |error| self.blame(table, error);
         let position = buffer.cursor.position().clone();
         let mut changes = std::mem::take(&mut buffer.changes);
         if needs_only_old_keys(&feed.spec.connector) && !changes.is_empty() {
-            changes = in_time(self.database.complete(table, changes)).await?;
+            changes = in_time(self.database.complete(table, changes)).await.map_err(blame)?;
         }
         if !feed.has_all_keys() && !changes.is_empty() {
             let images = cursor::images(&changes);
             let are_copied = match &position.copy {
-                CopyProgress::Through(key) => {
-                    self.database.are_copied(table, key, &images).await.map_err(|error| self.blame(table, error))?
-                }
+                CopyProgress::Through(key) => self.database.are_copied(table, key, &images).await.map_err(blame)?,
                 CopyProgress::NotStarted | CopyProgress::Complete => vec![false; images.len()],
             };
             if are_copied.len() != images.len() {
@@ -194,7 +194,8 @@ impl<D: Database> Session<'_, D> {
         }
         let mut rows = None;
         if !changes.is_empty() {
-            rows = Some(TableRows::changed(&self.database, table, &feed.spec, changes, position.log.offset)?);
+            let decoded = TableRows::changed(&self.database, table, &feed.spec, changes, position.log.offset);
+            rows = Some(decoded.map_err(blame)?);
         }
         feed.send(rows, position).await;
         Ok(())

@@ -1,16 +1,18 @@
 //! Recognises the files that a rotation or a move between file systems creates, whatever their names.
 //!
-//! Both first [copy](super::copies) or compress a file, and then truncate or delete it. The copy is then the *successor* of the
+//! Both first [copy](super::copies), compress or decompress a file, and then truncate or delete it. The copy is then the *successor* of the
 //! original, and takes over its position. Equal contents do not suffice for that, because an upload can have them too.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read};
 
 use weir_connector_control::filesystem::checksum::ContentHash;
+use weir_connector_kinds::filesystem::MOVES_BY_COPYING;
 use weir_dataflow::listing::{Candidate, Extent, FileChange, FileVersion, ListedFile, Predecessor};
 use weir_storage::concurrently;
-use weir_types::{Code, Result};
+use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::copies::{Contents, contents, is_compressed, stored};
@@ -85,16 +87,26 @@ impl Lister {
         }
         let current = opened_version(&file, listed.version);
         let mut extents = Vec::new();
+        let mut possible_original = None;
+        let whole_probe = LazyCell::new(|| probe::of_contents(&file).ok());
         for &predecessor in lost {
             let mut found = extent(|| stored(&file), predecessor.version);
-            let was_compressed = matches!(found, Ok(None)) && is_compressed(&file);
-            if was_compressed {
+            let mut was_converted = matches!(found, Ok(None)) && is_compressed(&file);
+            if was_converted {
                 found = extent(|| contents(&file), predecessor.version);
+            }
+            if matches!(found, Ok(None)) && predecessor.version.probe.is_some_and(|probe| *whole_probe == Some(probe)) {
+                found = Ok(Some(Extent::Equal));
+                // Two compressed uploads of the same contents usually differ in their headers.
+                was_converted = !is_compressed(&file);
             }
             match found {
                 Ok(Some(Extent::Longer)) if !predecessor.can_resume => {}
-                Ok(Some(extent)) if self.is_made_from(listed, predecessor, extent, was_compressed) => {
+                Ok(Some(extent)) if self.is_made_from(listed, predecessor, extent, was_converted) => {
                     extents.push((predecessor, extent))
+                }
+                Ok(Some(extent)) if may_be_plain_copy(listed, predecessor, extent) => {
+                    possible_original = Some(predecessor)
                 }
                 Err(_) if self.is_recent(current) => return Ok(None),
                 // The reader of the file reports the error.
@@ -102,6 +114,9 @@ impl Lister {
             }
         }
         if extents.is_empty() {
+            if let Some(deleted) = possible_original {
+                self.check_possible_move(listed, deleted)?;
+            }
             return Ok(Some(Vec::new()));
         }
         let version = with_hashes(current, &file, &ContentHash::new(&file))?;
@@ -115,12 +130,40 @@ impl Lister {
         Ok(Some(matches))
     }
 
+    /// Returns what the table says about files that leave the same traces as a plain `cp` and `rm`.
+    fn moves_by_copying(&self) -> Option<bool> {
+        self.connector.text(MOVES_BY_COPYING).and_then(|_| self.connector.boolean(MOVES_BY_COPYING, false).ok())
+    }
+
+    /// Checks whether a file can be read as new, although a plain `cp` and `rm` may have made it from `deleted`. A wrong guess
+    /// would repeat or lose rows, so the user has to decide, unless the names show a series of uploads.
+    fn check_possible_move(&self, file: &ListedFile, deleted: &Predecessor) -> Result<()> {
+        if self.moves_by_copying().is_some() {
+            return Ok(());
+        }
+        let message = "a new file has the contents of one that has just been deleted";
+        let problem = Error::new(Code::DuplicateOutput, message)
+            .with_detail(format!("{} may be a new upload, or a copy of {}", file.path, deleted.path))
+            .with_hint(format!(
+                "Set the table's option '{MOVES_BY_COPYING}' to 'true' if your programs move files with `cp` and `rm`, or to \
+                 'false' if such a file is a new upload."
+            ));
+        let without_digits = |path: &str| path.replace(|next: char| next.is_ascii_digit(), "");
+        if without_digits(&file.path) != without_digits(&deleted.path) {
+            return Err(problem);
+        }
+        let message = format!("{message}, and is read as the next upload of a numbered series");
+        self.warnings.raise("equal upload", Error { code: Code::FailedPrecondition, message, ..problem });
+        Ok(())
+    }
+
     /// Returns whether a file with the contents of a predecessor was made from it, and not uploaded. Blocks.
-    fn is_made_from(&self, file: &ListedFile, predecessor: &Predecessor, extent: Extent, was_compressed: bool) -> bool {
+    fn is_made_from(&self, file: &ListedFile, predecessor: &Predecessor, extent: Extent, was_converted: bool) -> bool {
         // The time that a move keeps is later than the known one if the original has grown since it was read.
         let has_kept_time = predecessor.version.is_as_new_as(file.version.modified_ms)
             || (extent == Extent::Longer && self.times(&file.path).is_some_and(|times| times.is_backdated()));
-        let signs = [has_kept_time, was_compressed, self.is_rotated(predecessor)];
+        let is_declared = self.moves_by_copying() == Some(true) && may_be_plain_copy(file, predecessor, extent);
+        let signs = [has_kept_time, was_converted, is_declared, self.is_rotated(predecessor)];
         // No checksum covers all of a shorter file.
         let required = if extent == Extent::Shorter { 2 } else { 1 };
         signs.into_iter().filter(|sign| *sign).count() >= required
@@ -131,6 +174,12 @@ impl Lister {
         let has_other_contents = |file| begins_with(&file, predecessor.version).is_ok_and(|is_same| !is_same);
         self.times(&predecessor.path).is_some() && self.files.open(&predecessor.path).is_ok_and(has_other_contents)
     }
+}
+
+/// Returns whether a file has all that was read from a predecessor, and was written before that was missed.
+fn may_be_plain_copy(file: &ListedFile, predecessor: &Predecessor, extent: Extent) -> bool {
+    extent != Extent::Shorter
+        && predecessor.missing_since_ms.is_none_or(|since_ms| file.version.modified_ms <= since_ms)
 }
 
 /// Returns how much the contents that `open` yields have of the version that was read, or `None` if they differ from it.

@@ -210,7 +210,9 @@ impl Logs {
 
     /// Returns a lister that knows nothing from earlier ones, as after a restart.
     fn lister(&self) -> Lister {
-        lister(self.directory.path(), &[("source.monitor-interval", "1 s"), (kind::QUIET_PERIOD, "1 h")])
+        let options =
+            [("source.monitor-interval", "1 s"), (kind::QUIET_PERIOD, "1 h"), (kind::MOVES_BY_COPYING, "false")];
+        lister(self.directory.path(), &options)
     }
 
     /// Writes a file, and sets its modification time if `seconds` are given.
@@ -223,8 +225,8 @@ impl Logs {
     }
 
     /// Writes and reads `a.log`.
-    fn read(&self, text: &str) -> ListedFile {
-        self.write("a.log", text.as_bytes(), Some(Self::READ_AT));
+    fn read(&self, contents: impl AsRef<[u8]>) -> ListedFile {
+        self.write("a.log", contents.as_ref(), Some(Self::READ_AT));
         let lister = self.lister();
         let file = lister.files.open("a.log").unwrap();
         let version = VersionTracker::start(&file, FileVersion::default(), true).unwrap().finish(&file, false);
@@ -233,23 +235,33 @@ impl Logs {
 
     /// Returns the files that need not wait, if the job has read `log`.
     fn examine(&self, log: Option<&ListedFile>) -> Vec<(String, FileChange)> {
-        let lister = self.lister();
+        Self::examine_with(&self.lister(), log)
+    }
+
+    fn examine_with(lister: &Lister, log: Option<&ListedFile>) -> Vec<(String, FileChange)> {
+        let examined = lister.examine_all(Self::candidates(lister, log)).unwrap();
+        examined.into_iter().map(|(file, change)| (file.path, change)).collect()
+    }
+
+    fn candidates(lister: &Lister, log: Option<&ListedFile>) -> Vec<Candidate> {
         let (started_at, found) = lister.list_all(Instant::now()).unwrap();
         let listed = lister.identify_all(FileKey::Line, started_at, &found).files.clone();
         let predecessor = log.map(|log| {
             let heir = listed.iter().find(|file| file.path == log.path).cloned();
-            Predecessor { number: 7, path: log.path.clone(), version: log.version, can_resume: true, heir }
+            Predecessor {
+                number: 7,
+                path: log.path.clone(),
+                version: log.version,
+                can_resume: true,
+                missing_since_ms: None,
+                heir,
+            }
         });
         let candidates = listed.into_iter().map(|file| match log.filter(|log| log.path == file.path) {
             Some(log) => Candidate::new(file, Some(log.version)),
             None => Candidate { file, read: None, predecessors: Vec::from_iter(predecessor.clone()) },
         });
-        lister
-            .examine_all(candidates.collect())
-            .unwrap()
-            .into_iter()
-            .map(|(file, change)| (file.path, change))
-            .collect()
+        candidates.collect()
     }
 }
 
@@ -331,6 +343,73 @@ fn equal_contents_continue_a_lost_file_only_with_signs_of_a_copy() {
 }
 
 #[test]
+fn a_decompressed_file_continues_the_compressed_one() {
+    let equal = FileChange::Successor(7, Extent::Equal);
+    let recompressed = zstd::encode_all(&b"1\n2\n3\n"[..], 1).unwrap();
+    for (bytes, seconds, change) in [
+        (&b"1\n2\n3\n"[..], Some(Logs::READ_AT), equal),
+        (b"1\n2\n3\n", None, equal),
+        (b"1\n2\n4\n", Some(Logs::READ_AT), FileChange::New),
+        (b"1\n2\n", Some(Logs::READ_AT), FileChange::New),
+        (&recompressed, Some(Logs::READ_AT), equal),
+        (&recompressed, None, FileChange::New),
+    ] {
+        let logs = Logs::new();
+        let log = logs.read(gzip("1\n2\n3\n"));
+        std::fs::remove_file(logs.directory.path().join("a.log")).unwrap();
+        logs.write("b", bytes, seconds);
+        assert_eq!(logs.examine(Some(&log)), [("b".to_owned(), change)], "{bytes:?} modified at {seconds:?}");
+    }
+}
+
+#[test]
+fn a_file_that_may_be_a_move_or_an_upload_is_not_read_unless_the_table_decides() {
+    let before_upload = Some(Logs::READ_AT as i64 * 1000);
+    // The result is the number of warnings, or `None` for an error.
+    for (name, text, seconds, missing_since_ms, expected) in [
+        ("b", "1\n2\n", None, None, None),
+        ("b", "1\n2\n3\n", None, None, None),
+        ("b", "1\n2\n", None, Some(i64::MAX), None),
+        ("b", "1\n2\n", None, before_upload, Some(0)),
+        ("b", "1\n2\n", Some(Logs::READ_AT), None, Some(0)),
+        ("b", "1\n3\n", None, None, Some(0)),
+        ("a2.log", "1\n2\n", None, None, Some(1)),
+    ] {
+        let logs = Logs::new();
+        let log = logs.read("1\n2\n");
+        std::fs::remove_file(logs.directory.path().join("a.log")).unwrap();
+        logs.write(name, text.as_bytes(), seconds);
+        let lister = lister(logs.directory.path(), &[("source.monitor-interval", "1 s")]);
+        let mut candidates = Logs::candidates(&lister, Some(&log));
+        candidates[0].predecessors[0].missing_since_ms = missing_since_ms;
+        let warnings = match lister.examine_all(candidates) {
+            Ok(_) => Some(lister.warnings.current().len()),
+            Err(error) => {
+                assert!(error.hint.unwrap().contains(kind::MOVES_BY_COPYING));
+                None
+            }
+        };
+        assert_eq!(warnings, expected, "{name}: {text:?}, missing since {missing_since_ms:?}");
+    }
+}
+
+#[test]
+fn a_table_can_declare_that_files_are_moved_by_copying() {
+    let [equal, longer] = [Extent::Equal, Extent::Longer].map(|extent| FileChange::Successor(7, extent));
+    let new = FileChange::New;
+    for (text, change) in [("1\n2\n3\n", equal), ("1\n2\n3\n4\n", longer), ("1\n2\n", new), ("1\n2\n4\n", new)] {
+        let logs = Logs::new();
+        let log = logs.read("1\n2\n3\n");
+        logs.write("b", text.as_bytes(), None);
+        std::fs::remove_file(logs.directory.path().join("a.log")).unwrap();
+        let lister =
+            lister(logs.directory.path(), &[("source.monitor-interval", "1 s"), (kind::MOVES_BY_COPYING, "true")]);
+        assert_eq!(Logs::examine_with(&lister, Some(&log)), [("b".to_owned(), change)], "{text}");
+        assert_eq!(lister.warnings.current().len(), 0);
+    }
+}
+
+#[test]
 fn a_copy_with_an_old_time_waits_whether_or_not_its_original_has_been_read() {
     for copy in ["1\n2\n3\n", "1\n2\n"] {
         let logs = Logs::new();
@@ -345,7 +424,7 @@ fn a_copy_with_an_old_time_waits_whether_or_not_its_original_has_been_read() {
 fn a_partly_read_log_is_resumed_in_a_copy_that_lacks_its_last_line() {
     let text = String::from_iter((0..30_000).map(|line| format!("{line}\n")));
     let logs = Logs::new();
-    let log = logs.read(&(text.clone() + "last\n"));
+    let log = logs.read(text.clone() + "last\n");
     logs.write("a.log", b"", None);
     for (copy, expected) in [(text.replace("\n15000\n", "\nother\n"), None), (text, Some("b"))] {
         logs.write("b", copy.as_bytes(), Some(Logs::READ_AT));

@@ -177,8 +177,6 @@ pub(super) struct AvroEncoder {
     is_json: bool,
     /// A scratch buffer for the binary form of a record that is output as JSON.
     binary: Vec<u8>,
-    /// The bytes written before each record.
-    prefix: Vec<u8>,
 }
 
 impl AvroEncoder {
@@ -192,13 +190,12 @@ impl AvroEncoder {
     }
 
     fn of(text: &str, schema: &SchemaRef) -> Result<Self> {
-        let theirs = Schema::parse(text).map_err(|flaw| refused(&flaw))?;
-        let put = Put::rows(&theirs, schema.fields()).map_err(|flaw| refused(&flaw))?;
-        Ok(Self { schema: theirs, put, is_json: false, binary: Vec::new(), prefix: Vec::new() })
+        Self::of_schema(Schema::parse(text).map_err(|flaw| refused(&flaw))?, schema)
     }
 
-    fn begin_with(&mut self, prefix: Vec<u8>) {
-        self.prefix = prefix;
+    fn of_schema(theirs: Schema, schema: &SchemaRef) -> Result<Self> {
+        let put = Put::rows(&theirs, schema.fields()).map_err(|flaw| refused(&flaw))?;
+        Ok(Self { schema: theirs, put, is_json: false, binary: Vec::new() })
     }
 }
 
@@ -219,7 +216,6 @@ impl Encode for AvroEncoder {
         let rows = StructArray::from(rows.clone());
         for row in 0..rows.len() {
             let start = out.bytes.len();
-            out.bytes.extend_from_slice(&self.prefix);
             let put = if self.is_json {
                 self.binary.clear();
                 let put = self.put.write(&rows, row, &mut self.binary);

@@ -137,6 +137,23 @@ impl Plan {
         Ok(Self { schema, root: Root::Union(rows) })
     }
 
+    /// Resolves a writer schema that describes a single value. There is no column if the query does not read the value.
+    ///
+    /// # Errors
+    /// If the value does not fit the column.
+    pub(super) fn of_value(schema: Schema, columns: &Columns, reader: Option<&Schema>) -> Result<Self, DecodeError> {
+        let target = match columns.all.first() {
+            None => None,
+            Some(only) => {
+                let reader = reader.map(|reader| (reader, reader.but_null(reader.root)));
+                Some((0, How::new(&schema, schema.root, only, reader).map_err(|flaw| flaw.within(only.name()))?))
+            }
+        };
+        // A value has the same encoding as a record with that value as its only field.
+        let row = Row { steps: vec![Step { of: schema.root, target }], absent: Vec::new(), has_misspelt_column: false };
+        Ok(Self { schema, root: Root::Record(row) })
+    }
+
     /// Returns the writer schema.
     pub(super) fn schema(&self) -> &Schema {
         &self.schema

@@ -1,26 +1,27 @@
-//! The `avro-confluent` and `debezium-avro-confluent` formats, whose records start with a schema registry id.
-//!
-//! Each schema is fetched once, before the first record that uses it is decoded, and is resolved against the table's
-//! columns. A sink registers its schema before it writes.
+//! The payloads of the formats `avro-confluent`, `avro-registry` and `debezium-avro-confluent`. A writer's schema is resolved
+//! against the table's columns by name.
 
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow_schema::SchemaRef;
-use async_trait::async_trait;
 use tokio::runtime::Handle;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
 use super::super::change::metadata::MetadataReader;
 use super::super::change::{self, Interpreter};
-use super::super::registry::{Registry, SchemaCache, SchemaText, SchemaType, Task, own_schema, subject};
-use super::super::rows::{Decoder, Read, Rows};
-use super::super::{Columns, DecodeError, Encode, Records, ignore_option, name};
+use super::super::registry::frame::Frame;
+use super::super::registry::{
+    self, FramedEncoder, FramedReader, PayloadEncoder, PayloadReader, SchemaText, WriterSchemas,
+};
+use super::super::rows::{Decoder, Rows};
+use super::super::{DecodeError, Encode, Records, ignore_option, written};
 use super::changes::{EnvelopePlan, is_notice};
 use super::input::Input;
 use super::read::Plan;
-use super::schema::Schema;
+use super::schema::{Id, Kind, Schema};
+use super::write::{Put, push_bytes};
 use super::{AvroEncoder, invalid_schema, read_one, refused, table};
 
 const TRAILING_BYTES: &str = "a record has bytes after its last field, so its values may be wrong. Check that this is the registry \
@@ -30,182 +31,172 @@ const TRAILING_BYTES: &str = "a record has bytes after its last field, so its va
 ///
 /// # Errors
 /// `INVALID_ARGUMENT` for invalid options.
-pub(in super::super) fn decoder(
-    spec: &ConnectorSpec,
-    schema: SchemaRef,
-    io: &Handle,
-    has_changes: bool,
-) -> Result<Decoder> {
-    let reader = own_schema(spec).map(Schema::parse).transpose().map_err(|flaw| refused(&flaw))?;
-    let schemas = SchemaCache::new(Registry::new(spec, name(spec))?, SchemaType::Avro, io);
-    let mut registered = Registered { reader, changes: None, schemas };
-    if !has_changes {
-        return Decoder::new(spec, Some(&ignore_option(spec)), schema, Box::new(registered));
+pub(in super::super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> Result<Decoder> {
+    let reader =
+        registry::options(spec)?.text("schema").map(Schema::parse).transpose().map_err(|flaw| refused(&flaw))?;
+    if !spec.has_change_format() {
+        let records = FramedReader::new(spec, io, Payloads { reader, changes: None })?;
+        return Decoder::new(spec, Some(&ignore_option(spec)), schema, records);
     }
-    registered.changes = Some((Interpreter::new(spec, &schema)?, MetadataReader::new(spec, &schema)?));
-    change::decoder(spec, schema, Box::new(registered))
+    let changes = Some((Interpreter::new(spec, &schema)?, MetadataReader::new(spec, &schema)?));
+    change::decoder(spec, schema, FramedReader::new(spec, io, Payloads { reader, changes })?)
 }
 
-struct Registered {
+/// Creates an encoder for a table's rows or change events.
+///
+/// # Errors
+/// As [`FramedEncoder::new`].
+pub(in super::super) fn encoder(spec: &ConnectorSpec, schema: &SchemaRef, io: &Handle) -> Result<FramedEncoder> {
+    FramedEncoder::new(spec, io, AvroSchemas { spec: spec.clone(), columns: Arc::clone(schema) })
+}
+
+fn parse(texts: &[SchemaText]) -> Result<Schema, DecodeError> {
+    Schema::parse_last(&texts.iter().map(|schema| schema.text.clone()).collect::<Vec<_>>())
+}
+
+/// Returns whether a schema describes a single value, because it is neither a record nor a union with one.
+fn is_single_value(schema: &Schema) -> bool {
+    let is_record = |id: &Id| matches!(schema.of(*id).kind, Kind::Record(_));
+    match &schema.of(schema.root).kind {
+        Kind::Union(branches) => !branches.iter().any(is_record),
+        _ => !is_record(&schema.root),
+    }
+}
+
+/// Returns whether a schema is `bytes`, whose values Confluent's serialisers write without their length.
+fn is_raw_bytes(schema: &Schema) -> bool {
+    matches!(schema.of(schema.root).kind, Kind::Bytes)
+}
+
+struct Payloads {
     /// The table's reader schema, which supplies defaults and aliases.
     reader: Option<Schema>,
     /// Present if the records are change events.
     changes: Option<(Interpreter, MetadataReader)>,
-    schemas: SchemaCache<ResolvedSchema>,
 }
 
 /// How the records of one schema are read into the columns.
 enum ResolvedSchema {
     Records(Plan),
+    /// Its payloads are bytes without a length. The vector is a scratch buffer for their standard encoding.
+    RawBytes(Plan, Vec<u8>),
     Changes(Box<EnvelopePlan>),
     /// Its records are change events that change no rows.
     Notices,
-    /// Its records cannot be read into these columns.
-    Unfit(DecodeError),
 }
 
-impl ResolvedSchema {
-    /// Resolves a schema against the columns. A schema that does not parse or fit is a table-level error, so its
-    /// records are never skipped.
-    fn new(id: u32, texts: &[SchemaText], columns: &Columns, reader: Option<&Schema>, has_changes: bool) -> Self {
-        let texts: Vec<String> = texts.iter().map(|schema| schema.text.clone()).collect();
-        let plan = Schema::parse_last(&texts).map_err(invalid_schema).and_then(|schema| match has_changes {
-            true if is_notice(&schema) => Ok(Self::Notices),
-            true => EnvelopePlan::new(schema, columns, reader).map(|plan| Self::Changes(Box::new(plan))),
-            false => Plan::new(schema, columns, reader).map(Self::Records),
-        });
-        plan.unwrap_or_else(|mut flaw| {
-            flaw.0.reason.push_str(&format!(" (schema {id} of the registry)"));
-            Self::Unfit(flaw.of_table())
-        })
-    }
+impl PayloadReader for Payloads {
+    type Schema = ResolvedSchema;
 
-    fn warning(&self) -> Option<&'static str> {
-        match self {
-            Self::Records(plan) => plan.warning(),
-            Self::Changes(plan) => plan.warning(),
-            Self::Notices | Self::Unfit(_) => None,
+    fn resolve(&mut self, texts: &[SchemaText], rows: &mut Rows) -> Result<ResolvedSchema, DecodeError> {
+        let schema = parse(texts).map_err(invalid_schema)?;
+        let reader = self.reader.as_ref();
+        if self.changes.is_none() && is_single_value(&schema) {
+            rows.check_single_column()?;
         }
-    }
-}
-
-/// Splits a record into its schema id and payload. Ids are non-negative signed 32-bit integers.
-fn divided(record: &[u8]) -> Option<(u32, &[u8])> {
-    let (0, rest) = record.split_first()? else { return None };
-    let (id, rest) = rest.split_first_chunk()?;
-    Some((i32::from_be_bytes(*id).try_into().ok()?, rest))
-}
-
-#[async_trait(?Send)]
-impl Read for Registered {
-    fn is_binary(&self) -> bool {
-        true
-    }
-
-    async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
-        self.schemas.prepare(records.iter().filter_map(|record| divided(record)).map(|(id, _)| id)).await
-    }
-
-    fn read(&mut self, record: &[u8], rows: &mut Rows) -> Result<(), DecodeError> {
-        // An empty record is a Kafka tombstone.
-        if record.is_empty() {
-            return Ok(());
-        }
-        let (id, rest) = divided(record).ok_or_else(|| {
-            DecodeError::of("the record does not begin with a schema id").with_hint(
-                "Read records without one with 'format' = 'avro'; the table must declare exactly their \
-                     fields.",
-            )
-        })?;
-        let mut input = Input::new(rest);
-        let schema = self.schemas.resolve(id, |texts| {
-            let resolved = ResolvedSchema::new(id, texts, &rows.columns, self.reader.as_ref(), self.changes.is_some());
-            if let Some(warning) = resolved.warning() {
-                rows.warn_once(warning);
+        let (warning, resolved) = match self.changes {
+            Some(_) if is_notice(&schema) => (None, ResolvedSchema::Notices),
+            Some(_) => {
+                let plan = EnvelopePlan::new(schema, &rows.columns, reader)?;
+                (plan.warning(), ResolvedSchema::Changes(Box::new(plan)))
             }
-            resolved
-        })?;
-        let read = match (&*schema, &mut self.changes) {
-            (ResolvedSchema::Records(plan), _) => read_one(plan, &mut input, rows),
+            None if is_raw_bytes(&schema) => {
+                (None, ResolvedSchema::RawBytes(Plan::of_value(schema, &rows.columns, reader)?, Vec::new()))
+            }
+            None => {
+                let resolve = if is_single_value(&schema) { Plan::of_value } else { Plan::new };
+                let plan = resolve(schema, &rows.columns, reader)?;
+                (plan.warning(), ResolvedSchema::Records(plan))
+            }
+        };
+        if let Some(warning) = warning {
+            rows.warn_once(warning);
+        }
+        Ok(resolved)
+    }
+
+    fn read(&mut self, schema: &mut ResolvedSchema, frame: &Frame<'_>, rows: &mut Rows) -> Result<(), DecodeError> {
+        let mut input = Input::new(frame.payload);
+        match (schema, &mut self.changes) {
+            (ResolvedSchema::Records(plan), _) => read_one(plan, &mut input, rows)?,
+            (ResolvedSchema::RawBytes(plan, encoded), _) => {
+                encoded.clear();
+                push_bytes(frame.payload, encoded);
+                return read_one(plan, &mut Input::new(encoded), rows);
+            }
             (ResolvedSchema::Changes(plan), Some((interpreter, metadata))) => {
-                plan.read(&mut input, interpreter, metadata, rows)
+                plan.read(&mut input, interpreter, metadata, rows)?;
             }
             (ResolvedSchema::Changes(_), None) => {
-                Err(DecodeError::of("the table does not read change events").of_table())
+                return Err(DecodeError::of("the table does not read change events").of_table());
             }
             (ResolvedSchema::Notices, _) => return Ok(()),
-            (ResolvedSchema::Unfit(flaw), _) => Err(flaw.clone()),
-        };
+        }
         // Confluent's own reader ignores trailing bytes, so only warn about them.
-        if read.is_ok() && !input.rest.is_empty() {
+        if !input.rest.is_empty() {
             rows.warn_once(TRAILING_BYTES);
         }
-        read
-    }
-}
-
-/// An encoder that prefixes each record with its schema id.
-pub(in super::super) struct RegisteredEncoder {
-    encoder: AvroEncoder,
-    registry: Registry,
-    io: Handle,
-    subject: String,
-    adds: bool,
-    schema: Arc<str>,
-    is_registered: bool,
-    asking: Option<Task<Result<u32>>>,
-}
-
-impl RegisteredEncoder {
-    /// Creates an encoder for the schema in the table's options, or else for one derived from its columns.
-    ///
-    /// # Errors
-    /// `UNSUPPORTED` if Avro or the schema cannot represent a column; `INVALID_ARGUMENT` for invalid options.
-    pub(in super::super) fn new(
-        spec: &ConnectorSpec,
-        schema: &SchemaRef,
-        io: &Handle,
-        has_changes: bool,
-    ) -> Result<Self> {
-        let text = match own_schema(spec) {
-            Some(own) => own.to_owned(),
-            None if has_changes => table::changes_of(spec, schema.fields())?,
-            None => table::schema_of(spec, schema.fields())?,
-        };
-        let changes = Arc::new(crate::changes::envelope_schema(schema));
-        let encoder = AvroEncoder::of(&text, if has_changes { &changes } else { schema })?;
-        let (subject, adds) = subject(spec)?;
-        let registry = Registry::new(spec, name(spec))?;
-        let io = io.clone();
-        let schema = text.into();
-        Ok(Self { encoder, registry, io, subject, adds, schema, is_registered: false, asking: None })
-    }
-}
-
-#[async_trait(?Send)]
-impl Encode for RegisteredEncoder {
-    async fn ready(&mut self) -> Result<()> {
-        if self.is_registered {
-            return Ok(());
-        }
-        let asking = self.asking.get_or_insert_with(|| {
-            let registry = self.registry.clone();
-            let subject = self.subject.clone();
-            let schema = Arc::clone(&self.schema);
-            let adds = self.adds;
-            Task::new(&self.io, async move { registry.register(&subject, &schema, adds).await })
-        });
-        let id = asking.done().await;
-        self.asking = None;
-        self.encoder.begin_with([&[0], id??.to_be_bytes().as_slice()].concat());
-        self.is_registered = true;
         Ok(())
     }
+}
 
+struct AvroSchemas {
+    spec: ConnectorSpec,
+    columns: SchemaRef,
+}
+
+impl WriterSchemas for AvroSchemas {
+    fn own(&self, _latest: Option<&[SchemaText]>) -> Result<Vec<SchemaText>> {
+        let Self { spec, columns } = self;
+        let text = match registry::options(spec)?.text("schema") {
+            Some(own) => own.to_owned(),
+            None if spec.has_change_format() => table::changes_of(spec, columns.fields())?,
+            None => table::schema_of(spec, columns.fields())?,
+        };
+        Ok(vec![SchemaText::of(text)])
+    }
+
+    fn encoder(&self, texts: &[SchemaText]) -> Result<PayloadEncoder> {
+        let changes = Arc::new(crate::changes::envelope_schema(&self.columns));
+        let columns = if self.spec.has_change_format() { &changes } else { &self.columns };
+        let schema = parse(texts).map_err(|flaw| refused(&flaw))?;
+        let encoder: Box<dyn Encode> = match &columns.fields()[..] {
+            [only] if is_single_value(&schema) => {
+                let put = Put::new(&schema, schema.root, only.data_type());
+                let put = put.map_err(|flaw| refused(&flaw.within(only.name())))?;
+                Box::new(ValueEncoder { put, is_raw_bytes: is_raw_bytes(&schema) })
+            }
+            _ => Box::new(AvroEncoder::of_schema(schema, columns)?),
+        };
+        Ok(PayloadEncoder { encoder, indexes: Vec::new() })
+    }
+}
+
+/// Writes the only column with a schema that describes a single value.
+struct ValueEncoder {
+    put: Put,
+    is_raw_bytes: bool,
+}
+
+impl Encode for ValueEncoder {
     fn encode(&mut self, rows: &RecordBatch, out: &mut Records) -> Result<()> {
-        if !self.is_registered {
-            return Err(Error::internal("rows arrived before their schema was registered"));
+        let ([field], [column]) = (&rows.schema_ref().fields()[..], rows.columns()) else {
+            return Err(Error::internal("the rows do not have exactly one column"));
+        };
+        written::check(field.name(), column.as_ref())?;
+        for row in 0..rows.num_rows() {
+            let start = out.bytes.len();
+            self.put.write(column.as_ref(), row, &mut out.bytes).map_err(|flaw| {
+                Error::invalid("a row cannot be written as Avro").with_detail(flaw.within(field.name()).to_string())
+            })?;
+            // The length ends with the first byte whose highest bit is clear.
+            if self.is_raw_bytes
+                && let Some(last) = out.bytes[start..].iter().position(|byte| *byte < 0x80)
+            {
+                out.bytes.drain(start..=start + last);
+            }
+            out.end(start);
         }
-        self.encoder.encode(rows, out)
+        Ok(())
     }
 }

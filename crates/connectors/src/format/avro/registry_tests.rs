@@ -11,7 +11,7 @@ use super::super::change::metadata::column_name;
 use super::super::change::tests::lines;
 use super::super::json_lines::JsonEncoder;
 use super::super::registry::mock::{MISSING, registry};
-use super::super::registry::{Registry, SchemaType};
+use super::super::registry::{Registry, SchemaId, SchemaType};
 use super::super::rows::Decoder;
 use super::super::tests::options;
 use super::super::{Encode, Records, decoder, encoder};
@@ -112,7 +112,8 @@ async fn a_schema_is_not_missing_while_one_address_is_down() {
     let (down, _) = registry(&["503 Service Unavailable"; 2], &[("GET /schemas/ids/7", OLD)]).await;
     let (lagging, _) = registry(&[], &[]).await;
     let spec = options(&[("format", "avro-confluent"), ("avro-confluent.url", &format!("{down},{lagging}"))]);
-    let texts = Registry::new(&spec, "avro-confluent").unwrap().schema(7, SchemaType::Avro).await.unwrap();
+    let texts =
+        Registry::new(&spec, "avro-confluent").unwrap().schema(SchemaId::Number(7), SchemaType::Avro).await.unwrap();
     assert_eq!(texts.unwrap().len(), 1);
 }
 
@@ -312,5 +313,40 @@ async fn unmatched_names_rounded_integers_and_implausible_times_raise_warnings()
         let starts: Vec<&str> =
             warnings.iter().map(|warning| &warning.message[..expected.map_or(0, str::len)]).collect();
         assert_eq!(starts, Vec::from_iter(expected), "{names:?} {value}");
+    }
+}
+
+#[tokio::test]
+async fn a_schema_that_is_not_a_record_describes_the_only_column() {
+    for (schema, data_type, payload, row) in [
+        (r#""string""#, DataType::Utf8, &b"\x02a"[..], "+I a"),
+        (r#"["null","long"]"#, DataType::Int64, b"\x02\x0e", "+I 7"),
+        (r#"["null","long"]"#, DataType::Int64, b"\x00", "+I NULL"),
+        (r#""bytes""#, DataType::Binary, b"\x02\xff", "+I 02ff"),
+    ] {
+        let answer = serde_json::json!({"schema": schema, "id": 7}).to_string();
+        let (url, _) =
+            registry(&[], &[("GET /schemas/ids/7", &answer), ("GET /subjects/s/versions/latest", &answer)]).await;
+        let spec = options(&[
+            ("format", "avro-registry"),
+            ("avro-registry.url", &url),
+            ("avro-registry.subject", "s"),
+            ("avro-registry.use.latest.version", "true"),
+        ]);
+        let record = [&[0, 0, 0, 0, 7], payload].concat();
+        let decode = async |columns: SchemaRef| {
+            let mut decoder = decoder(&spec, columns, &Handle::current()).unwrap();
+            decoder.prepare(&[&record]).await.unwrap();
+            decoder.decode(&[&record], |_| String::new()).map(|decoded| decoded.rows)
+        };
+        let rows = decode(Arc::new(Columns::new(vec![Field::new("k", data_type, true)]))).await.unwrap();
+        assert_eq!(lines(&rows, None), [row]);
+        assert_eq!(decode(Arc::new(Columns::empty())).await.unwrap().num_rows(), 1);
+        assert!(decode(columns()).await.unwrap_err().detail.unwrap().starts_with("the record is a single value"));
+        let mut encoder = encoder(&spec, &rows.schema(), &Handle::current()).unwrap();
+        let mut out = Records::default();
+        encoder.ready().await.unwrap();
+        encoder.encode(&rows, &mut out).unwrap();
+        assert_eq!(out.bytes, record);
     }
 }

@@ -59,7 +59,7 @@ impl Put {
         Self::new(schema, schema.root, &DataType::Struct(fields.clone()))
     }
 
-    fn new(schema: &Schema, id: Id, of: &DataType) -> Result<Self, DecodeError> {
+    pub(super) fn new(schema: &Schema, id: Id, of: &DataType) -> Result<Self, DecodeError> {
         let target = schema.of(id);
         let misfit = || {
             let column = types::name(of);

@@ -4,10 +4,10 @@
 //! table, a downstream operator keeps the latest row of each key, so only the old row's key is needed.
 
 use arrow_schema::Schema;
-use weir_connector_kinds::formats::PRIMARY_KEY;
 use weir_connector_kinds::kafka::KEY_PREFIX;
 use weir_dataflow::element::RowOp;
 use weir_types::Result;
+use weir_types::connector::settings::SOURCE_KEY;
 use weir_types::connector::{DELETED_COLUMN, KEY_FIELDS};
 use weir_types::graph::ConnectorSpec;
 
@@ -37,7 +37,8 @@ impl Interpreter {
     pub(in crate::format) fn new(spec: &ConnectorSpec, schema: &Schema) -> Result<Self> {
         let (envelope, columns): (Vec<_>, Vec<_>) = schema.fields().iter().partition(|field| is_envelope_column(field));
         let columns: Vec<&str> = columns.iter().map(|field| field.name().as_str()).collect();
-        let keys = spec.text(PRIMARY_KEY).or(spec.text(KEY_FIELDS)).unwrap_or_default().split(';').map(str::trim);
+        let keys =
+            spec.text_setting(&SOURCE_KEY).or(spec.text(KEY_FIELDS)).unwrap_or_default().split(';').map(str::trim);
         let keys: Vec<&str> = keys.filter(|name| !name.is_empty()).collect();
         // A column that comes from a Kafka key has a prefix, which its field in the row images lacks.
         let prefix = spec.text(KEY_PREFIX).unwrap_or_default();

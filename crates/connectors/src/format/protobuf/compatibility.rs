@@ -66,7 +66,7 @@ fn check_nested(writer: &MessageDescriptor, reader: &MessageDescriptor, column: 
 }
 
 /// Returns whether a value written as `written` is either unchanged or rejected when it is read as `read`.
-fn keeps_values(written: &Kind, read: &Kind) -> bool {
+pub(super) fn keeps_values(written: &Kind, read: &Kind) -> bool {
     written == read
         || matches!(
             (written, read),

@@ -6,18 +6,16 @@
 //! ([`super::writer_schemas`]) or lists the schemas of its message in [`SCHEMA_IDS`]. Otherwise every schema is assumed to be laid
 //! out like the table's file, with a warning.
 
-use prost_reflect::MessageDescriptor;
+use prost_reflect::{FileDescriptor, MessageDescriptor};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
 use super::super::DecodeError;
-use super::wire::{Input, unzigzag};
+use super::super::registry::frame::{Frame, MessageIndexes};
+use super::super::registry::{SchemaId, SchemaType};
 
 /// The option that lists the headers of the table's message.
 pub(super) const SCHEMA_IDS: &str = "protobuf.confluent.schema-ids";
-
-/// A header with more indexes than this is damaged.
-const INDEXES_MAX: i64 = 100;
 
 const UNVERIFIED_SCHEMAS: &str = "Protobuf records have a Confluent header, and are read as the table's message without a check of \
     their schema; set 'protobuf.confluent.url' to the registry, or list the ids of that message in \
@@ -69,6 +67,36 @@ impl AcceptedHeader {
 fn indexes_among(siblings: &[MessageDescriptor], message: &MessageDescriptor) -> [i64; 2] {
     let earlier = siblings.iter().take_while(|sibling| *sibling != message);
     [earlier.clone().filter(|sibling| !sibling.is_map_entry()).count() as i64, earlier.count() as i64]
+}
+
+/// Returns the indexes that a sink writes for a message.
+pub(super) fn indexes_of(message: &MessageDescriptor) -> Vec<i64> {
+    path(message).iter().map(|position| position.indexes[0]).collect()
+}
+
+/// Returns the messages that indexes can denote. Serializers differ in whether they count the hidden entry types of maps.
+pub(super) fn messages_at(file: &FileDescriptor, indexes: MessageIndexes<'_>) -> Vec<MessageDescriptor> {
+    let mut candidates: Vec<_> =
+        [false, true].into_iter().filter_map(|counts| message_at(file, indexes, counts)).collect();
+    candidates.dedup();
+    candidates
+}
+
+fn message_at(
+    file: &FileDescriptor,
+    indexes: MessageIndexes<'_>,
+    counts_map_entries: bool,
+) -> Option<MessageDescriptor> {
+    let mut message: Option<MessageDescriptor> = None;
+    for index in indexes.iter() {
+        let mut siblings: Vec<_> = match &message {
+            Some(parent) => parent.child_messages().collect(),
+            None => file.messages().collect(),
+        };
+        siblings.retain(|sibling| counts_map_entries || !sibling.is_map_entry());
+        message = Some(siblings.get(usize::try_from(index).ok()?)?.clone());
+    }
+    message.filter(|message| !message.is_map_entry())
 }
 
 fn path(message: &MessageDescriptor) -> Vec<Position> {
@@ -124,20 +152,20 @@ impl ListedSchemas {
             return false;
         }
         match &accepted.indexes {
-            Some(indexes) => header.indexes().eq(indexes.iter().copied()),
+            Some(indexes) => header.indexes.iter().eq(indexes.iter().copied()),
             None => self.may_be_named_by(header) && !self.is_ambiguous(header),
         }
     }
 
     /// Whether the indexes of a header can mean the table's message in the table's file.
     fn may_be_named_by(&self, header: &Header<'_>) -> bool {
-        let mut indexes = header.indexes();
+        let mut indexes = header.indexes.iter();
         self.path.iter().all(|position| indexes.next().is_some_and(|index| position.indexes.contains(&index)))
             && indexes.next().is_none()
     }
 
     fn is_ambiguous(&self, header: &Header<'_>) -> bool {
-        self.path.iter().zip(header.indexes()).any(|(position, index)| position.ambiguous.contains(&index))
+        self.path.iter().zip(header.indexes.iter()).any(|(position, index)| position.ambiguous.contains(&index))
     }
 
     fn warn(&mut self, warning: &'static str, warnings: &mut Vec<&'static str>) {
@@ -148,7 +176,7 @@ impl ListedSchemas {
 
     #[cold]
     fn other_message(&self, header: &Header<'_>) -> DecodeError {
-        let found: Vec<i64> = header.indexes().collect();
+        let found: Vec<i64> = header.indexes.iter().collect();
         let schema_id = header.schema_id;
         let is_compared_with_file = self.accepted.iter().any(|accepted| {
             accepted.indexes.is_none() && accepted.schema_id.is_none_or(|accepted| accepted == schema_id)
@@ -179,38 +207,21 @@ impl ListedSchemas {
 /// If the header is damaged.
 #[inline]
 pub(super) fn split(record: &[u8]) -> Result<(Option<Header<'_>>, &[u8]), DecodeError> {
-    let [0, rest @ ..] = record else { return Ok((None, record)) };
-    let mut input = Input(rest);
-    let header = Header::read(&mut input).ok_or_else(damaged)?;
-    Ok((Some(header), input.0))
+    if record.first() != Some(&0) {
+        return Ok((None, record));
+    }
+    match Frame::prefixed(SchemaType::Protobuf, record) {
+        Some(Frame { id: SchemaId::Number(schema_id @ 1..), indexes, payload }) => {
+            Ok((Some(Header { schema_id, indexes }), payload))
+        }
+        _ => Err(damaged()),
+    }
 }
 
-/// A header after its zero byte.
+/// The schema id and the message indexes of a record.
 pub(super) struct Header<'a> {
     pub(super) schema_id: u32,
-    /// The message indexes, as zigzag varints.
-    pub(super) encoded_indexes: &'a [u8],
-}
-
-impl<'a> Header<'a> {
-    fn read(input: &mut Input<'a>) -> Option<Self> {
-        let schema_id = u32::try_from(i32::from_be_bytes(input.array().ok()?)).ok()?;
-        let count = unzigzag(input.varint().ok()?);
-        if schema_id == 0 || !(0..=INDEXES_MAX).contains(&count) {
-            return None;
-        }
-        let start = input.0;
-        for _ in 0..count {
-            input.varint().ok()?;
-        }
-        // A count of 0 is short for the single index 0.
-        Some(Self { schema_id, encoded_indexes: if count == 0 { &[0] } else { input.since(start) } })
-    }
-
-    pub(super) fn indexes(&self) -> impl Iterator<Item = i64> {
-        let mut input = Input(self.encoded_indexes);
-        std::iter::from_fn(move || (!input.0.is_empty()).then(|| input.varint().map_or(0, unzigzag)))
-    }
+    pub(super) indexes: MessageIndexes<'a>,
 }
 
 fn damaged() -> DecodeError {

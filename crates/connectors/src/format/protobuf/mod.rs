@@ -5,14 +5,18 @@ mod compatibility;
 mod confluent;
 #[cfg(test)]
 mod conformance_tests;
-mod editions;
+mod derived;
+#[cfg(test)]
+mod evolution_tests;
 mod merge;
 mod read;
+pub(super) mod registered;
 #[cfg(test)]
 mod registry_tests;
 mod schema;
 #[cfg(test)]
 mod tests;
+mod versions;
 mod well_known;
 pub(super) mod wire;
 mod write;
@@ -24,12 +28,14 @@ use async_trait::async_trait;
 use prost_reflect::MessageDescriptor;
 use tokio::runtime::Handle;
 use weir_dataflow::element::RowOp;
+use weir_formats::protobuf::editions;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use self::confluent::ListedSchemas;
 use self::writer_schemas::WriterSchemas;
-use super::rows::{Decoder, Read, Rows};
+use super::registry::RegistryOptions;
+use super::rows::{Decoder, Read, Rows, SchemaHeaders};
 use super::{Columns, DecodeError, Encode, Records, ignore_option, written};
 
 /// Creates a decoder for a table's rows.
@@ -39,7 +45,8 @@ use super::{Columns, DecodeError, Encode, Records, ignore_option, written};
 pub(super) fn decoder(spec: &ConnectorSpec, schema: SchemaRef, io: &Handle) -> Result<Decoder> {
     let message = schema::message(spec)?;
     let defaults = spec.boolean("protobuf.read-default-values", false)?;
-    let plan = read::Message::new(&message, &Columns::new(schema.fields()).all, defaults);
+    let plan =
+        read::Message::new(&message, &Columns::new(schema.fields()).all, read::Matching { defaults, versions: None });
     let plan = plan.map_err(|flaw| refused(&message, &flaw))?;
     let headers = match WriterSchemas::new(spec, &message, schema.fields(), io)? {
         Some(schemas) => HeaderCheck::Registry(Box::new(schemas)),
@@ -71,7 +78,7 @@ impl Read for MessageReader {
         true
     }
 
-    async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
+    async fn prepare(&mut self, records: &[&[u8]], _headers: SchemaHeaders<'_>) -> Result<()> {
         match &mut self.headers {
             HeaderCheck::Registry(schemas) => schemas.prepare(records).await,
             HeaderCheck::Listed(_) => Ok(()),
@@ -100,10 +107,14 @@ pub(super) struct ProtobufEncoder {
 
 impl ProtobufEncoder {
     pub(super) fn new(spec: &ConnectorSpec, schema: &SchemaRef) -> Result<Self> {
-        let message = schema::message(spec)?;
-        let null = spec.text("protobuf.write-null-string-literal").unwrap_or_default().to_owned();
-        let plan = write::Message::new(&message, schema.fields());
-        Ok(Self { message: plan.map_err(|flaw| refused(&message, &flaw))?, null })
+        Self::of(spec, &schema::message(spec)?, schema)
+    }
+
+    fn of(spec: &ConnectorSpec, message: &MessageDescriptor, schema: &SchemaRef) -> Result<Self> {
+        let null = schema::option(spec, "write-null-string-literal").unwrap_or_default().to_owned();
+        let rules = write::Rules { has_presence_flags: RegistryOptions::of(spec).is_some() };
+        let plan = write::Message::new(message, schema.fields(), rules);
+        Ok(Self { message: plan.map_err(|flaw| refused(message, &flaw))?, null })
     }
 }
 

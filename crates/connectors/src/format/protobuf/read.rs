@@ -3,6 +3,7 @@
 //! Fields can occur in any order and more than once; see [`merge`].
 
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, Value};
+use weir_formats::protobuf::{JsonType, WellKnown};
 use weir_functions::time::per_second;
 use weir_functions::types;
 
@@ -10,9 +11,20 @@ use super::super::columns::{Count, Values};
 use super::super::rows::Misfits;
 use super::super::scalars::power;
 use super::super::{Column, DecodeError, times};
-use super::well_known::{JsonType, WellKnown};
+use super::versions::Versions;
+use super::well_known::{decode_json, read_civil, read_decimal};
 use super::wire::{GROUP, Input, LENGTH, VARINT, push_varint, unzigzag, wire_type, zigzag};
 use super::{editions, merge};
+
+/// The rules by which fields fill columns.
+#[derive(Clone, Copy)]
+pub(super) struct Matching<'a> {
+    /// Whether every missing field gets its default value. Otherwise only fields with implicit presence and fields of NOT NULL
+    /// columns do.
+    pub(super) defaults: bool,
+    /// Present if the message is a writer's, which may lack columns or name them differently.
+    pub(super) versions: Option<&'a Versions>,
+}
 
 /// The plan for decoding the fields of a message into columns.
 pub(super) struct Message {
@@ -20,6 +32,8 @@ pub(super) struct Message {
     fields: Vec<Field>,
     /// The number and [`oneof_bit`] of each field that has no column, but shares a `oneof` with a field that has one.
     unread_oneof_members: Vec<(u32, u64)>,
+    /// The columns that have no field, and are NULL.
+    absent: Vec<usize>,
     has_maps: bool,
     descriptor: MessageDescriptor,
 }
@@ -60,41 +74,64 @@ enum Of {
     /// An enum whose values are decoded as their names.
     Symbol(Vec<(i32, String)>),
     Message(Message),
+    /// A message without fields, which is TRUE in a BOOLEAN column. The value is the default, which is FALSE except in a map.
+    Present(bool),
     /// The entry message of a map.
     Map(Message),
     /// A `google.protobuf.Timestamp` that fills a timestamp column.
     Timestamp,
+    /// A `google.type.Date` or a `google.type.TimeOfDay`.
+    Civil,
+    Decimal,
     /// A wrapper such as `google.protobuf.StringValue`, whose only field fills the column.
     Wrapped(Message),
     Json(JsonType),
 }
 
 impl Message {
-    /// Builds the decoding plan for a message. With `defaults`, every missing field gets its default value; otherwise
-    /// only fields with implicit presence and fields of NOT NULL columns do.
+    /// Builds the decoding plan for a message.
     ///
     /// # Errors
-    /// If a column has no field of a matching name and type.
-    pub(super) fn new(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, DecodeError> {
-        let field = |(place, column): (usize, &Column)| {
-            let field = message.get_field_by_name(column.name()).ok_or_else(|| {
-                let all: Vec<String> = message.fields().map(|field| field.name().to_owned()).take(30).collect();
-                let what = format!("message {} has no such field; it has {}", message.full_name(), all.join(", "));
-                DecodeError::of(what).within(column.name())
-            })?;
-            Field::new(&field, place, column, defaults).map_err(|flaw| flaw.within(column.name()))
-        };
-        Ok(Self::of_fields(message, columns.iter().enumerate().map(field).collect::<Result<_, _>>()?))
+    /// If a column needs a field, and has none of a matching name and type.
+    pub(super) fn new(
+        message: &MessageDescriptor,
+        columns: &[Column],
+        matching: Matching<'_>,
+    ) -> Result<Self, DecodeError> {
+        let mut fields = Vec::with_capacity(columns.len());
+        let mut absent = Vec::new();
+        for (place, column) in columns.iter().enumerate() {
+            let name = column.name();
+            match message.get_field_by_name(name).or_else(|| matching.versions?.renamed(message, name, columns)) {
+                Some(field) => {
+                    fields.push(Field::new(&field, place, column, matching).map_err(|flaw| flaw.within(name))?)
+                }
+                None if matching.versions.is_some() && column.is_nullable() => absent.push(place),
+                None => {
+                    let all: Vec<String> = message.fields().map(|field| field.name().to_owned()).take(30).collect();
+                    let what = format!("message {} has no such field; it has {}", message.full_name(), all.join(", "));
+                    return Err(DecodeError::of(what).within(name));
+                }
+            }
+        }
+        Ok(Self { absent, ..Self::of_fields(message, fields) })
     }
 
     /// Plans a map entry or a wrapper, whose fields 1 and 2 fill `columns` in order. These fields have their default when they
-    /// are missing; `defaults` applies to the messages within them.
-    fn positional(message: &MessageDescriptor, columns: &[Column], defaults: bool) -> Result<Self, DecodeError> {
+    /// are missing; `matching` applies to the messages within them.
+    fn positional(
+        message: &MessageDescriptor,
+        columns: &[Column],
+        matching: Matching<'_>,
+    ) -> Result<Self, DecodeError> {
         let mut fields = Vec::with_capacity(columns.len());
         for (place, column) in columns.iter().enumerate() {
             let field = message.get_field(place as u32 + 1);
             let field = field.ok_or_else(|| misfit(&Kind::Message(message.clone()), column))?;
-            let field = Field::new(&field, place, column, defaults)?;
+            let mut field = Field::new(&field, place, column, matching)?;
+            if let Of::Present(default) = &mut field.of {
+                *default = true;
+            }
             fields.push(Field { default: Some(field.last_default.clone()), ..field });
         }
         Ok(Self::of_fields(message, fields))
@@ -109,7 +146,7 @@ impl Message {
             .filter(|(number, bit)| bit & read_oneofs != 0 && fields.iter().all(|field| field.number != *number))
             .collect();
         let has_maps = fields.iter().any(|field| matches!(field.of, Of::Map(_)));
-        Self { fields, unread_oneof_members, has_maps, descriptor: message.clone() }
+        Self { fields, unread_oneof_members, absent: Vec::new(), has_maps, descriptor: message.clone() }
     }
 
     /// Reads a message into columns that have `at` values each.
@@ -125,6 +162,7 @@ impl Message {
             columns.iter_mut().for_each(|column| column.truncate(at));
             self.read_fields(&merge::normalize(&self.descriptor, message)?, columns, at, misfits)?;
         }
+        self.absent.iter().for_each(|place| columns[*place].push_nothing());
         self.fields.iter().try_for_each(|field| {
             let column = &mut columns[field.place];
             field.end(column, at, misfits).map_err(|flaw| flaw.of_column(column.name()))
@@ -189,25 +227,31 @@ fn oneof_bit(field: &FieldDescriptor) -> u64 {
 }
 
 impl Field {
-    fn new(field: &FieldDescriptor, place: usize, column: &Column, defaults: bool) -> Result<Self, DecodeError> {
+    fn new(
+        field: &FieldDescriptor,
+        place: usize,
+        column: &Column,
+        matching: Matching<'_>,
+    ) -> Result<Self, DecodeError> {
         let is_list = field.is_list();
         let is_map = field.is_map();
         let of = match &column.values {
-            Values::Lists(elements, _) if is_list => Of::new(&field.kind(), elements, defaults)?,
+            Values::Lists(elements, _) if is_list => Of::new(&field.kind(), elements, matching)?,
             Values::Maps(entries, _) if is_map => {
                 let kind = field.kind();
                 let entry = kind.as_message().ok_or_else(|| misfit(&kind, column))?;
-                Of::Map(Message::positional(entry, entries.as_slice(), defaults)?)
+                Of::Map(Message::positional(entry, entries.as_slice(), matching)?)
             }
             _ if is_list || is_map => {
                 let what = if is_map { "map" } else { "repeated field" };
                 return Err(DecodeError::of(format!("a {what} cannot be read as {}", types::name(column.data_type()))));
             }
-            _ => Of::new(&field.kind(), column, defaults)?,
+            _ => Of::new(&field.kind(), column, matching)?,
         };
         let last_default = if is_list || is_map { Vec::new() } else { written(&field.kind(), &field.default_value()) };
-        let is_told = editions::has_presence(field) || is_list || is_map;
-        let default = (defaults || !is_told).then(|| last_default.clone());
+        // Flink reads an empty list or map as NULL, and Confluent as empty.
+        let is_told = if is_list || is_map { matching.versions.is_none() } else { editions::has_presence(field) };
+        let default = (matching.defaults || !is_told).then(|| last_default.clone());
         Ok(Self {
             number: field.number(),
             place,
@@ -292,6 +336,10 @@ impl Field {
             column.end_nested();
             return Ok(());
         }
+        if let Of::Present(default) = self.of {
+            column.push_boolean(default);
+            return Ok(());
+        }
         self.of.read(&mut Input(default), column, misfits)
     }
 }
@@ -333,7 +381,7 @@ fn misfit(kind: &Kind, column: &Column) -> DecodeError {
 }
 
 impl Of {
-    fn new(kind: &Kind, column: &Column, defaults: bool) -> Result<Self, DecodeError> {
+    fn new(kind: &Kind, column: &Column, matching: Matching<'_>) -> Result<Self, DecodeError> {
         let is_number = matches!(column.values, Values::Integers(_, Count::Ones(_)) | Values::Decimals(_));
         let number = |of| if is_number { Ok(of) } else { Err(misfit(kind, column)) };
         match (kind, &column.values) {
@@ -356,13 +404,21 @@ impl Of {
             (Kind::String, Values::Texts(..)) => Ok(Self::Text),
             (Kind::Bytes, Values::Bytes(..)) => Ok(Self::Bytes),
             (Kind::Message(message), Values::Rows(columns)) => {
-                Message::new(message, &columns.all, defaults).map(Self::Message)
+                Message::new(message, &columns.all, matching).map(Self::Message)
+            }
+            (Kind::Message(message), Values::Booleans(_))
+                if matching.versions.is_some() && message.fields().len() == 0 =>
+            {
+                Ok(Self::Present(false))
             }
             (Kind::Message(message), values) => match (WellKnown::of(message), values) {
                 (Some(WellKnown::Timestamp), Values::Integers(_, Count::Instants(_))) => Ok(Self::Timestamp),
+                (Some(WellKnown::Date), Values::Integers(_, Count::Days))
+                | (Some(WellKnown::TimeOfDay), Values::Integers(_, Count::TimeOfDay(_))) => Ok(Self::Civil),
+                (Some(WellKnown::Decimal), _) if column.is_numeric() || column.is_text() => Ok(Self::Decimal),
                 (Some(WellKnown::Json(json)), Values::Texts(..)) => Ok(Self::Json(json)),
                 (Some(WellKnown::Wrapper), _) => {
-                    Message::positional(message, std::slice::from_ref(column), defaults).map(Self::Wrapped)
+                    Message::positional(message, std::slice::from_ref(column), matching).map(Self::Wrapped)
                 }
                 _ => Err(misfit(kind, column)),
             },
@@ -371,7 +427,16 @@ impl Of {
     }
 
     fn is_message(&self) -> bool {
-        matches!(self, Self::Message(_) | Self::Timestamp | Self::Wrapped(_) | Self::Json(_))
+        matches!(
+            self,
+            Self::Message(_)
+                | Self::Present(_)
+                | Self::Timestamp
+                | Self::Civil
+                | Self::Decimal
+                | Self::Wrapped(_)
+                | Self::Json(_)
+        )
     }
 
     fn read(&self, input: &mut Input<'_>, column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
@@ -452,8 +517,14 @@ impl Of {
                 entry.read(message, entries.as_mut_slice(), at, misfits)
             }
             (Self::Wrapped(wrapper), _) => return wrapper.read(message, std::slice::from_mut(column), at, misfits),
+            (Self::Present(_), _) => {
+                column.push_boolean(true);
+                Ok(())
+            }
+            (Self::Civil, _) => return read_civil(message, column, misfits),
+            (Self::Decimal, _) => return read_decimal(message, column, misfits),
             (Self::Json(json), _) => {
-                let Some(text) = json.decode(message)? else { return column.push_null() };
+                let Some(text) = decode_json(*json, message)? else { return column.push_null() };
                 column.push_text(&text);
                 Ok(())
             }

@@ -28,7 +28,7 @@ pub(super) fn wire_type(kind: &Kind) -> u8 {
 
 /// The unread bytes of a message.
 #[derive(Clone, Copy)]
-pub(super) struct Input<'a>(pub(super) &'a [u8]);
+pub(in super::super) struct Input<'a>(pub(in super::super) &'a [u8]);
 
 fn ends() -> DecodeError {
     DecodeError::of("the message ends in the middle of a value")
@@ -36,7 +36,7 @@ fn ends() -> DecodeError {
 
 impl<'a> Input<'a> {
     #[inline]
-    pub(super) fn varint(&mut self) -> Result<u64, DecodeError> {
+    pub(in super::super) fn varint(&mut self) -> Result<u64, DecodeError> {
         if let [first @ 0..0x80, rest @ ..] = self.0 {
             self.0 = rest;
             return Ok((*first).into());
@@ -89,7 +89,7 @@ impl<'a> Input<'a> {
     }
 
     /// The bytes that were read since the input was `start`.
-    pub(super) fn since(self, start: &'a [u8]) -> &'a [u8] {
+    pub(in super::super) fn since(self, start: &'a [u8]) -> &'a [u8] {
         &start[..start.len() - self.0.len()]
     }
 
@@ -112,11 +112,11 @@ impl<'a> Input<'a> {
     }
 }
 
-pub(super) fn zigzag(value: i64) -> u64 {
+pub(in super::super) fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-pub(super) fn unzigzag(value: u64) -> i64 {
+pub(in super::super) fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 

@@ -7,6 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{Decimal128Type, Float32Type, Float64Type};
 use arrow_schema::{DataType, Fields};
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use weir_formats::protobuf::{JsonType, WellKnown};
 use weir_functions::time::per_second;
 use weir_functions::types;
 
@@ -14,10 +15,17 @@ use super::super::cells::{integer, text};
 use super::super::scalars::{fits_float, power};
 use super::super::{DecodeError, times};
 use super::editions;
-use super::well_known::{JsonType, WellKnown};
+use super::well_known::{encode_json, push_civil, push_decimal, push_integers};
 use super::wire::{
     FIXED_32, FIXED_64, GROUP, GROUP_END, LENGTH, VARINT, prefix_length, push_tag, push_varint, wire_type, zigzag,
 };
+
+/// The rules by which columns fill fields.
+#[derive(Clone, Copy)]
+pub(super) struct Rules {
+    /// Whether a BOOLEAN column can stand for a message without fields.
+    pub(super) has_presence_flags: bool,
+}
 
 /// The plan for encoding a row as a message.
 pub(super) struct Message(Vec<Field>);
@@ -61,8 +69,13 @@ enum Put {
     Bytes,
     Enum(EnumValues),
     Message(Message),
+    /// A message without fields, which is written if its column is TRUE.
+    Present,
     Map(Box<[Field; 2]>),
     Timestamp,
+    /// A `google.type.Date` or a `google.type.TimeOfDay`.
+    Civil,
+    Decimal,
     /// The only field of a wrapper such as `google.protobuf.StringValue`.
     Wrapped(Box<Field>),
     Json(JsonType),
@@ -110,7 +123,7 @@ impl Message {
     ///
     /// # Errors
     /// If a column has no field of a matching name and type, or a required field has no column.
-    pub(super) fn new(message: &MessageDescriptor, columns: &Fields) -> Result<Self, DecodeError> {
+    pub(super) fn new(message: &MessageDescriptor, columns: &Fields, rules: Rules) -> Result<Self, DecodeError> {
         let of = |name: &str| message.get_field_by_name(name);
         let group = |name: &str| of(name)?.containing_oneof().filter(|group| !group.is_synthetic());
         let mut fields = Vec::with_capacity(columns.len());
@@ -119,7 +132,7 @@ impl Message {
             let field = of(name).ok_or_else(|| {
                 DecodeError::of(format!("message {} has no such field", message.full_name())).within(name)
             })?;
-            let mut field = Field::new(&field, place, column.data_type()).map_err(|flaw| flaw.within(name))?;
+            let mut field = Field::new(&field, place, column.data_type(), rules).map_err(|flaw| flaw.within(name))?;
             if let Some(group) = group(name) {
                 let others = columns.iter().enumerate().skip(place + 1);
                 let others = others.filter(|(_, other)| group.fields().any(|field| field.name() == other.name()));
@@ -148,15 +161,20 @@ impl Message {
         out: &mut Vec<u8>,
     ) -> Result<(), DecodeError> {
         for field in &self.0 {
-            let is_excluded = field.excluded_by.iter().any(|other| columns[*other].is_valid(row));
+            let is_excluded = field.excluded_by.iter().any(|other| self.has_value(columns, *other, row));
             let column = columns[field.place].as_ref();
-            if column.is_valid(row) && !is_excluded {
+            if field.has_value(column, row) && !is_excluded {
                 field.write(column, row, null, out).map_err(|flaw| flaw.within(&field.name))?;
             } else if field.is_required {
                 return Err(DecodeError::of("the value is NULL, but the field is required").within(&field.name));
             }
         }
         Ok(())
+    }
+
+    fn has_value(&self, columns: &[ArrayRef], place: usize, row: usize) -> bool {
+        let column = columns[place].as_ref();
+        column.is_valid(row) && self.0.iter().any(|field| field.place == place && field.has_value(column, row))
     }
 }
 
@@ -165,19 +183,19 @@ fn misfit(kind: &Kind, of: &DataType) -> DecodeError {
 }
 
 impl Field {
-    fn new(field: &FieldDescriptor, place: usize, of: &DataType) -> Result<Self, DecodeError> {
+    fn new(field: &FieldDescriptor, place: usize, of: &DataType, rules: Rules) -> Result<Self, DecodeError> {
         let kind = field.kind();
         let put = match of {
-            DataType::List(element) if field.is_list() => Put::new(&kind, element.data_type())?,
+            DataType::List(element) if field.is_list() => Put::new(&kind, element.data_type(), rules)?,
             DataType::Map(entries, _) if field.is_map() => {
                 let (DataType::Struct(entry), Some(message)) = (entries.data_type(), kind.as_message()) else {
                     return Err(misfit(&kind, of));
                 };
-                let key = Self::new(&message.map_entry_key_field(), 0, entry[0].data_type())?;
-                Put::Map(Box::new([key, Self::new(&message.map_entry_value_field(), 1, entry[1].data_type())?]))
+                let key = Self::new(&message.map_entry_key_field(), 0, entry[0].data_type(), rules)?;
+                Put::Map(Box::new([key, Self::new(&message.map_entry_value_field(), 1, entry[1].data_type(), rules)?]))
             }
             _ if field.is_list() || field.is_map() => return Err(misfit(&kind, of)),
-            _ => Put::new(&kind, of)?,
+            _ => Put::new(&kind, of, rules)?,
         };
         Ok(Self {
             number: field.number(),
@@ -192,6 +210,12 @@ impl Field {
             omits_defaults: !editions::has_presence(field),
             excluded_by: Vec::new(),
         })
+    }
+
+    /// Returns whether a row sets the field. For a message without fields, FALSE means the same as NULL.
+    fn has_value(&self, column: &dyn Array, row: usize) -> bool {
+        let is_flag = matches!(self.put, Put::Present) && !self.is_list;
+        column.is_valid(row) && (!is_flag || column.as_boolean().value(row))
     }
 
     fn write(&self, column: &dyn Array, row: usize, null: &str, out: &mut Vec<u8>) -> Result<(), DecodeError> {
@@ -316,16 +340,13 @@ fn push_timestamp(column: &dyn Array, row: usize, out: &mut Vec<u8>) -> Result<(
     }
     let nanos = value.rem_euclid(parts) * (1_000_000_000 / parts);
     let start = out.len();
-    for (field, part) in [(1, seconds), (2, nanos)].into_iter().filter(|(_, part)| *part != 0) {
-        push_tag(field, VARINT, out);
-        push_varint(part as u64, out);
-    }
+    push_integers([(1, seconds), (2, nanos)].into_iter(), out);
     prefix_length(start, out);
     Ok(())
 }
 
 impl Put {
-    fn new(kind: &Kind, of: &DataType) -> Result<Self, DecodeError> {
+    fn new(kind: &Kind, of: &DataType, rules: Rules) -> Result<Self, DecodeError> {
         let is_text = matches!(of, DataType::Utf8 | DataType::Utf8View);
         let is_number = of.is_signed_integer() || matches!(of, DataType::Decimal128(..));
         if is_number && let Some(put) = integer_type(kind) {
@@ -338,11 +359,19 @@ impl Put {
             (Kind::Double, DataType::Float32 | DataType::Float64) => Self::Double,
             (Kind::String, _) if is_text => Self::Text,
             (Kind::Bytes, DataType::Binary) => Self::Bytes,
-            (Kind::Message(message), DataType::Struct(fields)) => Self::Message(Message::new(message, fields)?),
+            (Kind::Message(message), DataType::Struct(fields)) => Self::Message(Message::new(message, fields, rules)?),
+            (Kind::Message(message), DataType::Boolean) if rules.has_presence_flags && message.fields().len() == 0 => {
+                Self::Present
+            }
             (Kind::Message(message), _) => match (WellKnown::of(message), message.get_field(1)) {
                 (Some(WellKnown::Timestamp), _) if matches!(of, DataType::Timestamp(..)) => Self::Timestamp,
+                (Some(WellKnown::Date), _) if *of == DataType::Date32 => Self::Civil,
+                (Some(WellKnown::TimeOfDay), _) if matches!(of, DataType::Time32(_) | DataType::Time64(_)) => {
+                    Self::Civil
+                }
+                (Some(WellKnown::Decimal), _) if is_text || matches!(of, DataType::Decimal128(..)) => Self::Decimal,
                 (Some(WellKnown::Json(json)), _) if is_text => Self::Json(json),
-                (Some(WellKnown::Wrapper), Some(value)) => Self::Wrapped(Box::new(Field::new(&value, 0, of)?)),
+                (Some(WellKnown::Wrapper), Some(value)) => Self::Wrapped(Box::new(Field::new(&value, 0, of, rules)?)),
                 _ => return Err(misfit(kind, of)),
             },
             _ => return Err(misfit(kind, of)),
@@ -355,6 +384,9 @@ impl Put {
             && let Some(field) = message.0.iter().find(|field| field.is_required)
         {
             return Err(DecodeError::of(format!("an element is NULL, but its field {} is required", field.name)));
+        }
+        if matches!(self, Self::Civil | Self::Decimal) {
+            return Err(DecodeError::of("an element is NULL, which Protobuf cannot represent for this type"));
         }
         if let Self::Enum(values) = self {
             push_varint(i64::from(values.first) as u64, out);
@@ -400,13 +432,19 @@ impl Put {
                 message.write(column.as_struct().columns(), row, null, out)?;
                 prefix_length(start, out);
             }
+            Self::Present if column.as_boolean().value(row) => out.push(0),
+            Self::Present => {
+                return Err(DecodeError::of("an element is FALSE, which an empty message cannot represent"));
+            }
             Self::Timestamp => push_timestamp(column, row, out)?,
+            Self::Civil => push_civil(column, row, out)?,
+            Self::Decimal => push_decimal(column, row, out)?,
             Self::Wrapped(field) => {
                 let start = out.len();
                 field.write(column, row, null, out)?;
                 prefix_length(start, out);
             }
-            Self::Json(json) => push_bytes(&json.encode(text(column, row))?, out),
+            Self::Json(json) => push_bytes(&encode_json(*json, text(column, row))?, out),
             Self::Map(_) => return Err(DecodeError::of("a map cannot be an element of a repeated field")),
         }
         Ok(())

@@ -7,13 +7,14 @@
 use arrow_schema::Fields;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 use tokio::runtime::Handle;
+use weir_formats::protobuf::registered_file;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
 use super::super::DecodeError;
-use super::super::registry::{Registry, SchemaCache, SchemaType};
+use super::super::registry::{Registry, SchemaCache, SchemaId, SchemaType};
+use super::compatibility;
 use super::confluent::{self, Header, SCHEMA_IDS};
-use super::{compatibility, schema};
 
 /// The key prefix of the registry options.
 const PREFIX: &str = "protobuf.confluent";
@@ -65,7 +66,7 @@ impl WriterSchemas {
     /// As [`SchemaCache::prepare`].
     pub(super) async fn prepare(&mut self, records: &[&[u8]]) -> Result<()> {
         let headers = records.iter().filter_map(|record| confluent::split(record).ok()?.0);
-        self.cache.prepare(headers.map(|header| header.schema_id)).await
+        self.cache.prepare(headers.map(|header| SchemaId::Number(header.schema_id))).await
     }
 
     /// Checks the header of a prepared record.
@@ -74,18 +75,19 @@ impl WriterSchemas {
     /// If the record cannot be decoded correctly as the table's message.
     pub(super) fn check(&mut self, header: &Header<'_>) -> Result<(), DecodeError> {
         let id = header.schema_id;
-        let writer =
-            self.cache.resolve(id, |texts| match schema::registered_file(texts, self.message.parent_pool()) {
+        let writer = self.cache.resolve(SchemaId::Number(id), |texts| {
+            match registered_file(texts, Some(self.message.parent_pool())) {
                 Ok(file) => Ok(WriterSchema { file, verdicts: Vec::new() }),
                 Err(error) => Err(unverifiable(format!("schema {id} of the registry cannot be compiled: {error}"))),
-            })?;
+            }
+        })?;
         let writer = writer.as_mut().map_err(|flaw| flaw.clone())?;
-        if let Some((_, verdict)) = writer.verdicts.iter().find(|(indexes, _)| indexes == header.encoded_indexes) {
+        if let Some((_, verdict)) = writer.verdicts.iter().find(|(indexes, _)| indexes == header.indexes.0) {
             return verdict.clone();
         }
         let verdict = judge(&writer.file, header, &self.message, &self.columns);
         if writer.verdicts.len() < VERDICTS_MAX {
-            writer.verdicts.push((header.encoded_indexes.to_vec(), verdict.clone()));
+            writer.verdicts.push((header.indexes.0.to_vec(), verdict.clone()));
         }
         verdict
     }
@@ -100,12 +102,8 @@ fn judge(
 ) -> Result<(), DecodeError> {
     let id = header.schema_id;
     let name = own.full_name();
-    // Serializers differ in whether they count the hidden entry types of maps.
-    let mut candidates: Vec<_> =
-        [false, true].into_iter().filter_map(|counts| message_at(file, header, counts)).collect();
-    candidates.dedup();
-    match candidates.as_slice() {
-        [] => Err(DecodeError::of(format!("schema {id} of the registry has no message {:?}", Vec::from_iter(header.indexes())))),
+    match confluent::messages_at(file, header.indexes).as_slice() {
+        [] => Err(DecodeError::of(format!("schema {id} of the registry has no message {:?}", Vec::from_iter(header.indexes.iter())))),
         [writer] if writer.full_name() == name => compatibility::check(writer, own, columns).map_err(|mut flaw| {
             flaw.0.reason.push_str(&format!(" (schema {id} of the registry)"));
             flaw.of_table().with_hint("Give the table a schema that is compatible with the writer's, or do not read this column.")
@@ -120,20 +118,6 @@ fn judge(
              '{PREFIX}.url' with '{SCHEMA_IDS}'."
         ))),
     }
-}
-
-/// The message at the indexes of a header.
-fn message_at(file: &FileDescriptor, header: &Header<'_>, counts_map_entries: bool) -> Option<MessageDescriptor> {
-    let mut message: Option<MessageDescriptor> = None;
-    for index in header.indexes() {
-        let mut siblings: Vec<_> = match &message {
-            Some(parent) => parent.child_messages().collect(),
-            None => file.messages().collect(),
-        };
-        siblings.retain(|sibling| counts_map_entries || !sibling.is_map_entry());
-        message = Some(siblings.get(usize::try_from(index).ok()?)?.clone());
-    }
-    message.filter(|message| !message.is_map_entry())
 }
 
 /// The error for a record that may be of the table's type, and therefore must not be skipped.

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use weir_dataflow::warnings::SourceWarnings;
 use weir_net::outbound::Retry;
 use weir_types::{Error, Result};
 
-use super::{Registry, SchemaText, SchemaType};
+use super::{Registry, SchemaId, SchemaText, SchemaType};
 use crate::format::DecodeError;
 
 /// The cache is cleared above this size, which exceeds the number of schemas in any real subject. Corrupt records can
@@ -24,7 +25,7 @@ pub(in crate::format) struct SchemaCache<T> {
     registry: Registry,
     schema_type: SchemaType,
     io: Handle,
-    schemas: HashMap<u32, CachedSchema<T>>,
+    schemas: HashMap<SchemaId, CachedSchema<T>>,
     /// The running request. It is kept here so that cancelling [`Self::prepare`] loses nothing.
     fetching: Option<Task<Result<Vec<FetchedSchema>>>>,
 }
@@ -37,7 +38,7 @@ enum CachedSchema<T> {
 }
 
 /// The id of a schema, and the schema if the registry has it.
-type FetchedSchema = (u32, Option<Vec<SchemaText>>);
+type FetchedSchema = (SchemaId, Option<Vec<SchemaText>>);
 
 /// Whether the registry has reported an id as missing before.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,11 +53,16 @@ impl<T> SchemaCache<T> {
         Self { registry, schema_type, io: io.clone(), schemas: HashMap::new(), fetching: None }
     }
 
+    /// Sets where the cache reports why [`Self::prepare`] has to wait.
+    pub(in crate::format) fn report_to(&self, warnings: &SourceWarnings) {
+        super::report_outages(&self.registry, warnings);
+    }
+
     /// Fetches the schemas that are not cached yet. Cancel-safe.
     ///
     /// # Errors
     /// As [`Registry::schema`].
-    pub(in crate::format) async fn prepare(&mut self, ids: impl Iterator<Item = u32>) -> Result<()> {
+    pub(in crate::format) async fn prepare(&mut self, ids: impl Iterator<Item = SchemaId>) -> Result<()> {
         let is_resumed = self.fetching.is_some();
         self.finish_fetching().await?;
         if self.schemas.len() > SCHEMAS_MAX {
@@ -85,7 +91,7 @@ impl<T> SchemaCache<T> {
     #[inline]
     pub(in crate::format) fn resolve(
         &mut self,
-        id: u32,
+        id: SchemaId,
         resolve: impl FnOnce(&[SchemaText]) -> T,
     ) -> Result<&mut T, DecodeError> {
         let Some(cached) = self.schemas.get_mut(&id) else {
@@ -113,7 +119,11 @@ impl<T> SchemaCache<T> {
 }
 
 /// Fetches schemas. An id that is new to the reader is requested again for a short time before it counts as missing.
-async fn fetch(registry: Registry, schema_type: SchemaType, ids: BTreeMap<u32, Attempt>) -> Result<Vec<FetchedSchema>> {
+async fn fetch(
+    registry: Registry,
+    schema_type: SchemaType,
+    ids: BTreeMap<SchemaId, Attempt>,
+) -> Result<Vec<FetchedSchema>> {
     let deadline = Instant::now() + REPLICATION_DELAY_MAX;
     let mut fetched = Vec::with_capacity(ids.len());
     for (id, attempt) in ids {

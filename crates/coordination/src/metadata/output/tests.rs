@@ -27,6 +27,7 @@ pub(in crate::metadata) fn graph_to(stream: &str) -> JobGraph {
         metadata: BTreeMap::new(),
         primary_key: Vec::new(),
         ignores_update_before: false,
+        lineage: Default::default(),
     };
     JobGraph {
         name: "j".to_owned(),
@@ -39,7 +40,7 @@ pub(in crate::metadata) fn graph_to(stream: &str) -> JobGraph {
             schema: Arc::new(Schema::empty()),
             parallelism_max: None,
         }],
-        edges: Vec::new(),
+        edges: Default::default(),
         expression_version: String::new(),
     }
 }

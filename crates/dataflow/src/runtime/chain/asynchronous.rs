@@ -1,4 +1,4 @@
-//! Drives the [asynchronous operators](crate::operators::asynchronous) of a chain.
+//! Drives the [asynchronous operators](weir_operators::asynchronous) of a chain.
 //!
 //! The task loop calls these methods only between two units of work, so results never interrupt the steps of another
 //! operator.
@@ -7,13 +7,14 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use tokio::time::Instant;
+use weir_operators::asynchronous::AsyncOperator;
+use weir_operators::element::Watermark;
+use weir_operators::operator::InFlightRows;
+use weir_operators::operator::Progress;
 use weir_types::Result;
 
 use super::{Link, Node, OperatorChain, Stage};
-use crate::element::Watermark;
-use crate::operator::Progress;
-use crate::operators::asynchronous::AsyncOperator;
-use crate::runtime::in_flight::{InFlightRows, InputEdges};
+use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::GateEvent;
 use crate::runtime::load::Activity;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::warnings::SourceWarnings;
 use weir_types::control::SpillProgress;
 use weir_types::ids::OperatorId;
 use weir_types::load::{BadRows, OperatorProgress};
@@ -11,7 +12,6 @@ use weir_types::load::{BadRows, OperatorProgress};
 use super::{Link, Node, OperatorChain, Stage, Visited};
 use crate::runtime::load::{LoadMeter, micros};
 use crate::runtime::subtask::merge_trial::RowCounts;
-use crate::warnings::SourceWarnings;
 
 /// Metrics summed over the operators of a chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct ChainTotals {
 /// The counters of one node.
 #[derive(Default)]
 pub(super) struct NodeCounters {
-    operator: Option<OperatorId>,
+    pub(super) operator: Option<OperatorId>,
     pub(super) rows_in: u64,
     rows_out: u64,
     busy: Duration,

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use weir_operators::element::Watermark;
+use weir_operators::operator::{Collector, Operator, Progress};
 use weir_types::Result;
 
 use super::rejections::emit_letters;
 use super::time_order::TimeOrder;
 use super::{Emitter, Flow, Node, guarded, named};
-use crate::element::Watermark;
-use crate::operator::{Collector, Operator, Progress};
 use crate::runtime::memory::MemoryBudget;
 
 /// The time up to which an operator's timers fire.

@@ -1,12 +1,12 @@
 //! Delivers rows that do not enter a chain as the input of its head.
 
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::operator::{Collector, Progress};
 use weir_types::Result;
 use weir_types::graph::Output;
 
 use super::{Arrival, Emitter, Flow, Link, Node, OperatorChain};
-use crate::element::{Batch, Watermark};
-use crate::operator::{Collector, Progress};
 use crate::runtime::handover::{Injection, NewerKeys};
 
 /// The input on which a sink receives corrections.
@@ -39,7 +39,7 @@ impl Node {
     }
 
     fn inject(&mut self, injection: &Injection, flow: &mut Flow<'_>) -> Result<()> {
-        let is_target = self.uid.as_ref() == Some(&injection.operator);
+        let is_target = self.counters.operator == Some(injection.operator);
         if is_target && injection.links.is_empty() {
             return self.correct(&injection.batch, flow);
         }

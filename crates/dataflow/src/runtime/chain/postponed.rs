@@ -1,9 +1,9 @@
 //! Gives the task loop access to the rows that wait on disk in front of the chain's head.
 
+use weir_operators::element::Batch;
 use weir_types::{Error, Result};
 
 use super::{OperatorChain, Stage, named};
-use crate::element::Batch;
 use crate::runtime::spill::{NextRows, Reloads, Spilling};
 
 impl OperatorChain {

@@ -1,4 +1,4 @@
-//! Separates [refreshes](crate::element::RowOp::Refresh) from changes, so that an operator receives them in batches of their
+//! Separates [refreshes](weir_operators::element::RowOp::Refresh) from changes, so that an operator receives them in batches of their
 //! own, and only if it has a use for them.
 
 use weir_types::Result;

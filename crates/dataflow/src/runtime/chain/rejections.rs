@@ -6,13 +6,13 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 
+use weir_operators::dead_letters::Rejections;
+use weir_operators::operator::{Collector, Progress};
 use weir_types::Result;
 use weir_types::graph::Output;
 use weir_types::ids::BarrierId;
 
 use super::{Link, Node, OperatorChain, Stage, named};
-use crate::dead_letters::Rejections;
-use crate::operator::{Collector, Progress};
 
 /// The chain's record of a sink or a join with an error mode.
 pub(super) struct RejectionState {

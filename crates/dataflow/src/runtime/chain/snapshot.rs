@@ -4,20 +4,21 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 
+use weir_operators::element::Watermark;
+use weir_operators::operator::{Frozen, Operator, Progress, Settled};
 use weir_state::memory::Memory;
-use weir_state::{Horizon, RestoredRows, Since};
+use weir_state::{Horizon, RestoredRows, Runs, Since};
+use weir_types::failed_rows::FailedRows;
 use weir_types::ids::OperatorUid;
 use weir_types::snapshot::{Barrier, Released, SplitPosition};
 use weir_types::{Error, Result};
 
 use super::{LatestWindowEnd, Link, Node, OperatorChain, Stage, Visited, named};
-use crate::element::Watermark;
-use crate::operator::{Frozen, Operator, Progress, Settled};
 use crate::output_position::OutputPosition;
 use crate::runtime::memory::SnapshotAccount;
 use crate::runtime::spill::Deferral;
 use crate::runtime::spill::Spilling;
-use crate::runtime::written_keys::WrittenKeys;
+use crate::runtime::written_keys::{FrozenKeys, WrittenKeys};
 use crate::sink::Prepared;
 
 /// One operator's result of the synchronous part of a snapshot.
@@ -41,11 +42,34 @@ pub struct FrozenOperator {
     /// A source's positions.
     pub splits: Vec<SplitPosition>,
     /// A sink's summary of the keys that it has written.
-    pub written_keys: Vec<u8>,
+    pub written_keys: Option<FrozenKeys>,
     /// A sink's position, which is current once `prepared` has resolved.
     pub output_position: Option<OutputPosition>,
+    /// For the head of a chain: the failed rows that its subtask has counted.
+    pub failed_rows: Vec<FailedRows>,
     /// The account for the memory that the snapshot holds for this operator, or `None` if it is not tracked.
     pub memory: Option<Arc<SnapshotAccount>>,
+}
+
+impl FrozenOperator {
+    /// Returns a part that belongs to no operator and stores nothing.
+    pub(crate) fn empty(uid: &str, watermark: Watermark) -> Self {
+        Self {
+            uid: uid.to_owned(),
+            watermark,
+            released: Vec::new(),
+            latest_window_end_ms: None,
+            expired_before_ms: BTreeMap::new(),
+            ttl_time_ms: None,
+            state: Frozen::default(),
+            prepared: None,
+            splits: Vec::new(),
+            written_keys: None,
+            output_position: None,
+            failed_rows: Vec::new(),
+            memory: None,
+        }
+    }
 }
 
 impl Node {
@@ -83,6 +107,20 @@ impl Node {
     pub async fn spill_if_needed(&mut self) -> Result<()> {
         if let Stage::Spilling(spilling) = &mut self.stage {
             while spilling.spill_if_needed().map_err(|error| named(&self.name, error))? == Progress::More {
+                poll_fn(|cx| spilling.poll_ready(cx)).await;
+            }
+        }
+        self.account_state()
+    }
+
+    /// Lets the next checkpoint build on the restored `runs` although the state has been spilled. Must be called before any
+    /// input is processed, and only if that checkpoint receives these runs as its base.
+    ///
+    /// # Errors
+    /// As [`Node::restore`].
+    pub(crate) async fn build_on(&mut self, runs: &Runs) -> Result<()> {
+        if let Stage::Spilling(spilling) = &mut self.stage {
+            while spilling.build_on(runs).map_err(|error| named(&self.name, error))? == Progress::More {
                 poll_fn(|cx| spilling.poll_ready(cx)).await;
             }
         }
@@ -127,6 +165,11 @@ impl Node {
         }
         self.watermark = watermark;
         self.account_state()
+    }
+
+    /// See [`Operator::expired_before_ms`].
+    pub(crate) fn expired_before_ms(&self) -> BTreeMap<String, i64> {
+        self.stage.operator().map(Operator::expired_before_ms).unwrap_or_default()
     }
 
     /// Returns the account for the memory that snapshots hold in addition to the state, including during a restore.
@@ -194,7 +237,7 @@ impl OperatorChain {
                     let uid = uid.clone();
                     let memory = Some(Arc::clone(snapshots));
                     let splits = Vec::new();
-                    let written_keys = written_keys.map(WrittenKeys::encode).unwrap_or_default();
+                    let written_keys = written_keys.map(WrittenKeys::freeze);
                     frozen.push(FrozenOperator {
                         uid,
                         watermark,
@@ -207,6 +250,7 @@ impl OperatorChain {
                         splits,
                         written_keys,
                         output_position: output_position.cloned(),
+                        failed_rows: Vec::new(),
                         memory,
                     });
                 }

@@ -4,14 +4,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use futures::FutureExt;
+use weir_operators::element::Element;
+use weir_operators::operator::Frozen;
 use weir_state::memory::Memory;
 use weir_state::{RestoredRows, Since};
 use weir_types::graph::Exchange;
 
 use super::*;
-use crate::element::Element;
 use crate::fixtures::{barrier, batch, values};
-use crate::operator::Frozen;
 use crate::runtime::channel::{ChannelReceiver, channel};
 use crate::runtime::exchange::BatchLimits;
 

@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::operator::{Collector, Operator, Progress, RowTimes};
 use weir_state::values::{Data, Values};
 use weir_types::graph::Output;
 use weir_types::{Error, Result};
 
-use crate::element::{Batch, Watermark};
-use crate::operator::{Collector, Operator, Progress, RowTimes};
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::spill::{NextRows, SortedOutput, SpillSpace};
 

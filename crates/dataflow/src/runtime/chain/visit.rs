@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use weir_operators::element::Watermark;
 use weir_types::Result;
 use weir_types::ids::OperatorUid;
 
 use super::{Link, Node, Stage, named};
-use crate::element::Watermark;
 use crate::output_position::OutputPosition;
 use crate::runtime::memory::SnapshotAccount;
 use crate::runtime::written_keys::WrittenKeys;

@@ -1,4 +1,4 @@
-//! The signal with which the receiver of a channel acknowledges its [activations](crate::element::Element::Activation).
+//! The signal with which the receiver of a channel acknowledges its [activations](weir_operators::element::Element::Activation).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

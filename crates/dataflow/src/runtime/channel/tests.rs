@@ -6,11 +6,11 @@ use std::task::{Context, Poll, Wake};
 
 use futures::FutureExt;
 use futures::task::noop_waker;
+use weir_operators::element::{Batch, RowOp, Watermark};
 use weir_state::memory::SnapshotMemory;
 use weir_types::{Code, Error};
 
 use super::*;
-use crate::element::{Batch, RowOp, Watermark};
 use crate::fixtures::{barrier, batch, values};
 use crate::runtime::memory::SnapshotAccount;
 

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use weir_types::Result;
 
-use crate::element::{Batch, Watermark};
+use weir_operators::element::{Batch, Watermark};
 
 pub(super) struct RowBuffer {
     batches: Vec<Batch>,

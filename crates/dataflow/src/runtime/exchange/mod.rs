@@ -26,14 +26,15 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::time::Instant;
+pub use weir_operators::element::BatchLimits;
+use weir_operators::element::{Batch, Element, Watermark};
+use weir_operators::late::Borders;
 use weir_types::graph::Exchange;
 use weir_types::ids::Parallelism;
 use weir_types::snapshot::Barrier;
 use weir_types::{Error, Result};
 
-use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::{Acknowledgements, ChannelSender, Urgency};
-use crate::runtime::late::Borders;
 use buffer::RowBuffer;
 use pacer::Pacer;
 pub(crate) use partition::Partitioner;
@@ -47,23 +48,6 @@ const HURRIED_STEP_MS: i64 = 20;
 
 /// A hash exchange collects up to this many rows per channel before it partitions them.
 const UNPARTITIONED_ROWS_PER_CHANNEL: usize = 128;
-
-/// The thresholds at which buffered rows are sent.
-#[derive(Clone, Copy, Debug)]
-pub struct BatchLimits {
-    /// The number of rows in a full batch.
-    pub rows: usize,
-    /// The size of a full batch in bytes.
-    pub bytes: usize,
-    /// How long rows may wait for a batch to be filled.
-    pub timeout: Duration,
-}
-
-impl Default for BatchLimits {
-    fn default() -> Self {
-        Self { rows: 8192, bytes: 1 << 20, timeout: Duration::from_millis(100) }
-    }
-}
 
 enum Routing {
     Forward,

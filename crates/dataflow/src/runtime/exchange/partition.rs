@@ -13,8 +13,8 @@ use weir_types::ids::Parallelism;
 use weir_types::key_range::subtask_of;
 use weir_types::{Error, Result};
 
-use crate::element::Batch;
-use crate::select::take_rows;
+use weir_operators::element::Batch;
+use weir_operators::select::take_rows;
 
 /// Routes by key hash; keeps its scratch space between batches.
 #[derive(Debug)]

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Element, Watermark};
 use weir_types::Result;
 
 use super::BatchLimits;
 use super::buffer::RowBuffer;
-use crate::element::{Batch, Element, Watermark};
 use crate::runtime::channel::{Acknowledgements, ChannelSender, Pause, SMALL_BATCH_BYTES, Urgency};
 
 pub(super) struct Target {

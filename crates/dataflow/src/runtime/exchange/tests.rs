@@ -6,13 +6,13 @@ use std::task::Context;
 use futures::FutureExt;
 use futures::task::noop_waker;
 use proptest::prelude::*;
+use weir_operators::element::RowOp;
 use weir_state::key_hash::hash_keys;
 use weir_types::debloat::DebloatTarget;
 use weir_types::ids::SubtaskIndex;
 use weir_types::key_range::KeyRange;
 
 use super::*;
-use crate::element::RowOp;
 use crate::fixtures::{barrier, batch, values};
 use crate::runtime::channel::{ChannelReceiver, channel, debloated_channel};
 use crate::runtime::memory::MemoryBudget;

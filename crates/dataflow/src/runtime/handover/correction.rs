@@ -10,6 +10,8 @@ use arrow::compute::{cast, concat_batches, filter_record_batch, not};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use datafusion::logical_expr::Expr;
 use weir_functions::codec::decode_logical;
+use weir_operators::element::{Batch, RowOp};
+use weir_operators::warnings::SourceWarnings;
 use weir_state::key_hash::hash_keys;
 use weir_types::changelog::Takes;
 use weir_types::dead_letters::ErrorMode;
@@ -24,11 +26,9 @@ use super::difference::{UpdateForm, difference, encode};
 use super::failed;
 use super::results::{ResultScan, graph_of};
 use super::sorted_pass::SortedPass;
-use crate::element::{Batch, RowOp};
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::removed_column;
-use crate::warnings::SourceWarnings;
 
 /// The number of state rows whose results one pass holds in memory.
 const PASS_ROWS: u64 = 2_000_000;

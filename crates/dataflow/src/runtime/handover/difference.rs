@@ -7,10 +7,10 @@ use arrow::compute::interleave_record_batch;
 use arrow::row::{RowConverter, Rows, SortField};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use hashbrown::{HashMap, HashSet};
+use weir_operators::element::{Batch, RowOp};
 use weir_types::Result;
 
 use super::failed;
-use crate::element::{Batch, RowOp};
 
 const OLD: usize = 0;
 const NEW: usize = 1;

@@ -1,13 +1,15 @@
 //! Produces the rows that a subtask emits after an update has changed the job's graph. They precede its input, unless
 //! [`newer_keys`] makes their order irrelevant.
 //!
-//! Invariant: these rows precede the subtask's first barrier. An attempt that fails before its first snapshot produces them again.
+//! Invariant: these rows precede the subtask's first barrier, unless its snapshot says that it is still seeding. An attempt that
+//! fails before its first snapshot without that mark produces them again.
 
 mod correction;
 mod difference;
 mod newer_keys;
 mod reconciliation;
 mod results;
+mod seed;
 mod sorted_pass;
 
 use std::collections::BTreeMap;
@@ -15,27 +17,29 @@ use std::collections::BTreeMap;
 use arrow_schema::ArrowError;
 use futures::stream::{self, LocalBoxStream};
 use futures::{StreamExt, TryStreamExt};
-use weir_types::graph::Operator;
-use weir_types::ids::{OperatorId, OperatorUid};
+use weir_operators::element::Batch;
+use weir_operators::warnings::SourceWarnings;
+use weir_types::graph::{Operator, Output};
+use weir_types::ids::OperatorId;
 use weir_types::output::CommittedSink;
-use weir_types::update::{PathGraph, ResultPath, SinkCorrection};
+use weir_types::update::{ShadowRole, SinkCorrection};
 use weir_types::{Error, Result};
 
-use crate::element::Batch;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::written_keys::{KeySummary, WrittenKeys};
-use crate::warnings::SourceWarnings;
 use correction::Correction;
 pub(crate) use correction::{is_corrected_locally, keys_after, must_hold_sources, state_keys};
 pub(crate) use newer_keys::NewerKeys;
 use reconciliation::Reconciliation;
-use results::ResultScan;
+
+/// The size of the batches that are sent in the background. A barrier waits until a slow function has processed several of them.
+const BACKGROUND_BATCH_ROWS: usize = 256;
 
 /// Rows that enter a chain at one of its operators.
 #[derive(Clone, Debug)]
 pub struct Injection {
-    pub(crate) operator: OperatorUid,
+    pub(crate) operator: OperatorId,
     /// The indexes of the operator's outgoing edges that carry the rows. If empty, the operator itself receives them.
     pub(crate) links: Vec<usize>,
     pub(crate) batch: Batch,
@@ -66,30 +70,49 @@ pub(crate) fn initial_rows(
     written_keys: &BTreeMap<OperatorId, WrittenKeys>,
 ) -> Result<Option<InitialRows>> {
     let Some(handover) = &plan.handover else { return Ok(None) };
+    let rows_max = if handover.seeds_in_background { BACKGROUND_BATCH_ROWS } else { BatchLimits::default().rows };
     let mut streams = Vec::new();
     for operator in plan.chain.operators.iter().filter_map(|id| plan.graph.operator(*id)) {
-        let uid = operator.uid.clone().unwrap_or_default();
-        let edges = (0u32..).zip(&plan.graph.edges).filter(|(_, edge)| edge.from == operator.id);
-        let seeded = edges.enumerate().filter(|(_, (edge, _))| handover.seeded_edges.contains(edge));
-        let links: Vec<usize> = seeded.map(|(link, _)| link).collect();
+        let id = operator.id;
+        let links = seeded_links(plan, id);
         let batches: LocalBoxStream<'static, Result<Batch>> = if !links.is_empty() {
-            let path =
-                ResultPath { graph: PathGraph::Current, origin: operator.id, steps: Vec::new(), is_counted: false };
-            let scan = ResultScan::new(plan, &path, plan.key_range, None)?;
-            stream::try_unfold(scan, |mut scan| async move {
-                Ok(scan.next().await?.map(|rows| (Batch::inserts(rows), scan)))
-            })
-            .boxed_local()
+            seed::rows(plan, operator)?
         } else if let Some(correction) = handover.corrections.iter().find(|correction| correction.sink == operator.id) {
             sink_changes(plan, correction, operator, warnings.get(&operator.id), written_keys.get(&operator.id))?
         } else {
             continue;
         };
-        let inject =
-            move |batch: Result<Batch>| Ok(Injection { operator: uid.clone(), links: links.clone(), batch: batch? });
-        streams.push(batches.flat_map(|batch| stream::iter(divide(batch))).map(inject));
+        let inject = move |batch: Result<Batch>| Ok(Injection { operator: id, links: links.clone(), batch: batch? });
+        streams.push(batches.flat_map(move |batch| stream::iter(divide(batch, rows_max))).map(inject));
     }
     Ok((!streams.is_empty()).then(|| stream::iter(streams).flatten().boxed_local()))
+}
+
+/// Returns the indexes of the seeded edges among the outgoing edges of an operator.
+pub(crate) fn seeded_links(plan: &SubtaskPlan, operator: OperatorId) -> Vec<usize> {
+    let Some(handover) = &plan.handover else { return Vec::new() };
+    let edges = (0u32..).zip(&plan.graph.edges).filter(|(_, edge)| edge.from == operator);
+    edges.enumerate().filter(|(_, (edge, _))| handover.seeded_edges.contains(edge)).map(|(link, _)| link).collect()
+}
+
+/// See [`weir_types::update::UpdateRecipe::seeds_in_background`].
+pub(crate) fn seeds_in_background(plan: &SubtaskPlan) -> bool {
+    plan.handover.as_ref().is_some_and(|handover| handover.seeds_in_background)
+}
+
+/// Returns whether an operator is, or only leads to, a shadow that starts empty. The in-flight rows that the checkpoint has for
+/// it would then be repeated by its seeds.
+pub(crate) fn is_seeded_again(plan: &SubtaskPlan, operator: &Operator) -> bool {
+    if !seeds_in_background(plan) {
+        return false;
+    }
+    match &operator.uid {
+        Some(uid) => ShadowRole::parse(uid).is_some(),
+        None => {
+            let edges = plan.graph.outputs(operator.id).filter(|edge| edge.output == Output::Main);
+            edges.filter_map(|edge| plan.graph.operator(edge.to)).all(|next| is_seeded_again(plan, next))
+        }
+    }
 }
 
 /// Returns the changes of one sink subtask. When the sink has received the last one, its summary of keys is replaced,
@@ -134,12 +157,12 @@ fn sink_changes(
     Ok(stream::once(started).try_flatten().boxed_local())
 }
 
-/// Divides a batch into parts of the usual size.
-fn divide(batch: Result<Batch>) -> Vec<Result<Batch>> {
+/// Divides a batch into parts of about `rows_max` rows.
+fn divide(batch: Result<Batch>, rows_max: usize) -> Vec<Result<Batch>> {
     let Ok(mut rest) = batch else { return vec![batch] };
     let mut parts = Vec::new();
     while !rest.is_empty() {
-        let rows = rest.cut_within(BatchLimits::default().rows).min(rest.len());
+        let rows = rest.cut_within(rows_max).min(rest.len());
         parts.push(Ok(rest.slice(0, rows)));
         rest = rest.slice(rows, rest.len() - rows);
     }

@@ -6,12 +6,12 @@
 use arrow::array::BooleanArray;
 use arrow::compute::filter_record_batch;
 use hashbrown::HashSet;
+use weir_operators::element::Batch;
 use weir_types::Result;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::difference::encode;
 use super::failed;
-use crate::element::Batch;
 
 /// The number of keys at which new input waits for the remaining corrections. They take about 35 MiB.
 const KEYS_MAX: usize = 1_500_000;
@@ -58,9 +58,9 @@ mod tests {
     use std::sync::Arc;
 
     use arrow::array::{ArrayRef, Int64Array, RecordBatch};
+    use weir_operators::element::RowOp;
 
     use super::*;
-    use crate::element::RowOp;
 
     fn changes(rows: &[(RowOp, i64, i64)]) -> Batch {
         let keys: ArrayRef = Arc::new(rows.iter().map(|row| row.1).collect::<Int64Array>());

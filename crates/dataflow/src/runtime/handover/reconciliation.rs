@@ -6,6 +6,8 @@
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use hashbrown::HashSet;
+use weir_operators::element::{Batch, RowOp};
+use weir_operators::warnings::SourceWarnings;
 use weir_types::Result;
 use weir_types::graph::Operator;
 use weir_types::ids::{OperatorUid, Parallelism};
@@ -15,10 +17,8 @@ use weir_types::update::{ResultPath, SinkCorrection, StoredRows};
 use super::correction::Correction;
 use super::failed;
 use super::results::ResultScan;
-use crate::element::{Batch, RowOp};
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::written_keys::{KeySketch, KeySummary, WrittenKeys};
-use crate::warnings::SourceWarnings;
 
 /// Which of a table's rows that are not among the new results belong to the job, by the hashes of their keys.
 #[derive(Debug, PartialEq, Eq)]

@@ -11,6 +11,16 @@ use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_
 use arrow::datatypes::Int64Type;
 use arrow_schema::SchemaRef;
 use tokio::task::JoinHandle;
+use weir_operators::aggregate::summary::Summarizer;
+use weir_operators::calc::Calc;
+use weir_operators::clock::{Clock, stored_ttl_time_ms};
+use weir_operators::dead_letters::ErrorHandler;
+use weir_operators::element::{Batch, RowOp};
+use weir_operators::group::GroupAggregate;
+use weir_operators::operator::{Collector, Operator, Progress};
+use weir_operators::ttl::StateTtl;
+use weir_operators::unnest::Unnest;
+use weir_operators::warnings::SourceWarnings;
 use weir_state::expiry::Expiry;
 use weir_state::memory::uncounted;
 use weir_state::schema::NUMBER;
@@ -24,21 +34,11 @@ use weir_types::{Error, Result};
 
 use super::difference::{UpdateForm, difference};
 use super::failed;
-use crate::clock::{Clock, stored_ttl_time_ms};
-use crate::dead_letters::ErrorHandler;
-use crate::element::{Batch, RowOp};
-use crate::operator::{Collector, Operator, Progress};
-use crate::operators::aggregate::summary::Summarizer;
-use crate::operators::calc::Calc;
-use crate::operators::group::GroupAggregate;
-use crate::operators::ttl::StateTtl;
-use crate::operators::unnest::Unnest;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::migration::StateConverter;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::spill::StoredState;
 use crate::runtime::subtask::{keyed_maker, summarizers_of_input, summarizers_of_output};
-use crate::warnings::SourceWarnings;
 
 type PendingRead = JoinHandle<Result<Option<(RestoredRows, StateReader)>>>;
 
@@ -116,7 +116,11 @@ impl ResultScan {
                     Box::new(Calc::from_spec(calc, &input, schema)?.handling_errors(errors))
                 }
                 OperatorSpec::Unnest(unnest) => {
-                    Box::new(Unnest::new(unnest.clone(), Arc::clone(schema), BatchLimits::default().rows))
+                    let errors = ErrorHandler::of(graph, stateless, &SourceWarnings::default());
+                    Box::new(
+                        Unnest::new(unnest.clone(), Arc::clone(schema), BatchLimits::default().rows)
+                            .handling_errors(errors),
+                    )
                 }
                 _ => return Err(Error::internal(format!("{name} cannot be applied to stored results"))),
             };

@@ -7,12 +7,12 @@
 use std::task::Poll;
 
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Watermark};
 use weir_types::Result;
 use weir_types::debloat::DebloatTarget;
 
 use super::{GateEvent, InputGate};
 use crate::batch_size::BatchSizer;
-use crate::element::{Batch, Watermark};
 
 /// The maximum number of rows in a concatenated batch.
 const ROWS_MAX: usize = 4096;

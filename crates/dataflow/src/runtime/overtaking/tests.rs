@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use weir_operators::element::Element;
 use weir_types::debloat::DebloatTarget;
 use weir_types::snapshot::SnapshotKind;
 
 use super::*;
-use crate::element::Element;
 use crate::fixtures::{barrier, batch, values};
 use crate::runtime::channel::{ChannelSender, channel};
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};

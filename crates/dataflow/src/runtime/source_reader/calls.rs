@@ -13,11 +13,11 @@ use futures::future::{LocalBoxFuture, MaybeDone, maybe_done};
 use weir_types::graph::{JobGraph, Operator, SourceSpec};
 use weir_types::{Error, Result};
 
-use crate::dead_letters::ErrorHandler;
-use crate::element::Batch;
-use crate::operators::calc::{Calc, Rest};
-use crate::operators::call::Calls;
-use crate::operators::user_function::UserFunctions;
+use weir_operators::calc::{Calc, Rest};
+use weir_operators::call::Calls;
+use weir_operators::dead_letters::ErrorHandler;
+use weir_operators::element::Batch;
+use weir_operators::user_function::UserFunctions;
 
 /// The rounds of calls of a source.
 pub(crate) struct SourceCalls {

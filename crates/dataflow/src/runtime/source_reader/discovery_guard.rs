@@ -9,7 +9,7 @@
 
 use tokio::time::Instant;
 
-use crate::runtime::late::Borders;
+use weir_operators::late::Borders;
 
 /// The limit that undiscovered partitions impose on a subtask's watermark.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::element::Watermark;
 use weir_types::event_time::{Alignment, PeerTime, SourceTime};
 
 use super::SourceReader;
@@ -23,7 +24,6 @@ use super::idleness::CHECK_INTERVAL;
 use super::peers::PeerLink;
 use super::responsiveness::ResponseMonitor;
 use super::split::Split;
-use crate::element::Watermark;
 use crate::runtime::plausibility::{limited_by_idle, plausible_until_ms};
 use crate::runtime::subtask::Work;
 

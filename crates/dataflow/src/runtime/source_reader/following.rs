@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+use weir_operators::element::Watermark;
 use weir_types::connector::Replay;
+use weir_types::connector::settings::REPLAY;
 use weir_types::graph::{OperatorSpec, SourceSpec};
 use weir_types::ids::{BarrierId, OperatorUid, SubtaskIndex};
 use weir_types::snapshot::{Barrier, BarrierPurpose, SplitPosition};
@@ -22,13 +24,12 @@ use super::files::{Files, FilesMark};
 use super::split::Supply;
 use super::{ReaderEvent, SourceReader};
 use crate::ConnectorFactory;
-use crate::element::Watermark;
 use crate::runtime::admission::Obstacle;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::subtask::Work;
-use crate::source::{REPLAY_OPTION, SourceContext, SourceEvent};
+use crate::source::{SourceContext, SourceEvent};
 
 /// The progress of a source subtask at a barrier.
 #[derive(Clone, Debug)]
@@ -73,6 +74,8 @@ pub(crate) struct Pairing {
     pub(super) is_shadow: bool,
     /// Whether the job has a shadow.
     is_rebuilding: bool,
+    /// Whether the source has the constant rows of a table in a group, which no snapshot of that table may lack.
+    precedes_barriers: bool,
 }
 
 struct Follower {
@@ -108,7 +111,7 @@ impl Pairing {
         let follower = original.and_then(|original| sources.get_key_value(original)).map(|(original, spec)| {
             let mut marks = plan.source_marks.of(original, plan.id.index).subscribe();
             marks.mark_changed();
-            context.spec.connector.options.insert(REPLAY_OPTION.to_owned(), "true".to_owned());
+            context.spec.connector.set(&REPLAY, &());
             context.splits.iter_mut().for_each(|split| split.finished = true);
             let clock = |spec: &SourceSpec| spec.watermark.as_ref().map(|watermark| watermark.expr.text.clone());
             let has_same_watermarks = clock(spec) == clock(&context.spec);
@@ -128,6 +131,8 @@ impl Pairing {
             reads_whole_splits: replay == Replay::WholeSplits,
             is_shadow: original.is_some(),
             is_rebuilding,
+            precedes_barriers: plan.graph.options.table_group.is_some()
+                && context.spec.connector.kind.descriptor().is_internal,
         }
     }
 
@@ -207,9 +212,12 @@ impl SourceReader {
         }
     }
 
-    /// Returns the input that the reader has yet to read for a barrier, if an update is rebuilding state.
+    /// Returns the input that the reader has yet to read for a barrier, as when an update is rebuilding state.
     pub(crate) fn unread_input(&self, barrier: &Barrier) -> Option<Obstacle> {
         let Some(follower) = &self.pairing.follower else {
+            if self.pairing.precedes_barriers && !self.ended {
+                return Some(Obstacle::PartialBatch);
+            }
             let is_within_split =
                 || self.splits.iter().any(|split| !split.position.finished && split.position.offset > 0);
             let is_delayed = self.pairing.publisher.is_some() && self.pairing.reads_whole_splits && is_within_split();

@@ -4,10 +4,10 @@
 //! Neither an outage nor a backlog can therefore make a row late.
 
 use tokio::time::Instant;
+use weir_operators::clock::Clock;
 
 use super::SourceReader;
 use super::idleness::CHECK_INTERVAL;
-use crate::clock::Clock;
 
 impl SourceReader {
     /// Returns when [`SourceReader::follow_clock`] must next be called.

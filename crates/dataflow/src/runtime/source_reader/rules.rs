@@ -5,6 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::calc::{Calc, FormerCalc};
+use weir_operators::dead_letters::{ErrorHandler, RepetitionCheck};
+use weir_operators::late::Borders;
+use weir_operators::watermark::WatermarkGenerator;
 use weir_types::Result;
 use weir_types::event_time::{Alignment, SourcePeers, idle_timeout_ms};
 use weir_types::graph::{FormerStep, JobGraph, Operator, OperatorSpec, SourceSpec};
@@ -14,11 +18,7 @@ use super::calls::SourceCalls;
 use super::peers::PeerLink;
 use super::responsiveness::ResponseMonitor;
 use crate::batch_size::BatchSizer;
-use crate::dead_letters::{ErrorHandler, RepetitionCheck};
-use crate::operators::calc::{Calc, FormerCalc};
-use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::exchange::BatchLimits;
-use crate::runtime::late::Borders;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::plausibility::plausible_until_ms;
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::watermark::RowTimes;
 use weir_types::snapshot::SplitPosition;
 
 use super::catch_up::CatchUp;
 use super::idleness::IdleTimer;
-use crate::operators::watermark::RowTimes;
 use crate::runtime::plausibility::plausible_until_ms;
 use crate::runtime::split_metrics::SplitMetrics;
 

@@ -4,6 +4,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use async_trait::async_trait;
+use weir_operators::late::Borders;
+use weir_operators::warnings::SourceWarnings;
+use weir_operators::watermark::WatermarkGenerator;
 use weir_types::ids::{Attempt, ChainId, JobId, SubtaskId, SubtaskIndex};
 use weir_types::snapshot::OffsetContext;
 
@@ -15,10 +18,7 @@ use super::peers::PeerLink;
 use super::*;
 use crate::batch_size::BatchSizer;
 use crate::fixtures::{at_start, rows, values};
-use crate::operators::watermark::WatermarkGenerator;
 use crate::runtime::exchange::BatchLimits;
-use crate::runtime::late::Borders;
-use crate::warnings::SourceWarnings;
 
 /// A source that never produces events, and always confirms that its splits are empty.
 struct Silent {
@@ -42,6 +42,10 @@ impl Source for Silent {
 
     fn add_splits(&mut self, _splits: Vec<SplitPosition>) -> Result<()> {
         Ok(())
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_operators::dead_letters::DeadLetter> {
+        Vec::new()
     }
 }
 
@@ -68,6 +72,14 @@ impl Source for Deleted {
 
     fn warnings(&self) -> Option<&SourceWarnings> {
         Some(&self.0)
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_operators::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
     }
 }
 
@@ -508,6 +520,14 @@ impl Source for Underestimating {
     fn has_initial_backlog(&self, _split: usize) -> bool {
         self.0.get()
     }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_operators::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
+    }
 }
 
 #[test]
@@ -534,6 +554,14 @@ impl Source for Confirming {
 
     fn confirm_empty(&mut self, _split: usize) -> Option<Instant> {
         self.0.get()
+    }
+
+    fn take_dead_letters(&mut self) -> Vec<weir_operators::dead_letters::DeadLetter> {
+        Vec::new()
+    }
+
+    fn awaits_splits(&self) -> bool {
+        false
     }
 }
 

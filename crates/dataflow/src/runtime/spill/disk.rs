@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use arrow_schema::SchemaRef;
+use weir_operators::operator::Keyed;
+use weir_operators::partial_keys::Request;
 use weir_state::Since;
 use weir_state::memory::Memory;
 use weir_state::spill::{
@@ -18,8 +20,6 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
 use super::space::{Job, Share};
-use crate::operator::Keyed;
-use crate::partial_keys::Request;
 
 /// The number of runs at which the operator waits for a merge before it writes another run.
 const RUNS_MAX: usize = 40;
@@ -96,6 +96,16 @@ impl Disk {
 
     pub(super) fn is_empty(&self) -> bool {
         self.summary.disk_bytes == 0 && self.entries.is_empty()
+    }
+
+    /// Returns whether state is spilled, and only as whole keys that do not expire. Its rows then have the form in which
+    /// they were restored.
+    pub(super) fn has_only_plain_keys(&self) -> bool {
+        let is_plain = |tables: &SpilledTables| {
+            let Layout { table, appends, defers, lifetime_ms } = tables.layout();
+            table.is_none() && !appends && !defers && lifetime_ms.is_none() && tables.item_runs() == 0
+        };
+        !self.is_empty() && !self.is_lent() && self.entries.is_empty() && self.tables.iter().all(is_plain)
     }
 
     pub(super) fn is_lent(&self) -> bool {

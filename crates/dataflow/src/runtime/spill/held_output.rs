@@ -3,13 +3,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::operator::{Collector, Progress};
 use weir_types::Result;
 use weir_types::graph::Output;
 
 use super::sorted_output::{NextRows, SortedOutput};
 use super::space::SpillSpace;
-use crate::element::{Batch, Watermark};
-use crate::operator::{Collector, Progress};
 
 /// The output of a window of input rows. A row's *position* is its index in the original order of the window.
 pub(super) struct HeldOutput {

@@ -6,15 +6,15 @@
 
 use std::task::{Context, Poll, ready};
 
+use weir_operators::element::{Batch, RowOp};
+use weir_operators::operator::{Collector, Progress, Timing};
+use weir_operators::portion::take_rows;
 use weir_state::key_hash::hash_keys;
 use weir_types::Result;
 
 use super::Spilling;
 use super::held_output::HeldOutput;
 use super::sorted_output::{NextRows, SortedOutput};
-use crate::element::{Batch, RowOp};
-use crate::operator::{Collector, Progress, Timing};
-use crate::operators::portion::take_rows;
 use crate::runtime::exchange::BatchLimits;
 
 /// The mean size on disk from which the loaded keys count as large.
@@ -105,7 +105,7 @@ impl Spilling {
     }
 
     /// Adds a batch of the only input to the postponed rows. If this returns false, the caller waits for
-    /// [`Operator::poll_ready`](crate::operator::Operator::poll_ready) and repeats the call.
+    /// [`Operator::poll_ready`](weir_operators::operator::Operator::poll_ready) and repeats the call.
     pub(crate) fn try_postpone(&mut self, batch: &Batch) -> Result<bool> {
         self.hash_rows(0, batch, batch.len())?;
         let bytes_max = (self.reload_batch_bytes().unwrap_or(0) / SORT_PARTS).max(SORT_BYTES_MIN);

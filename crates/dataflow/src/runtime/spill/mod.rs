@@ -32,6 +32,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use hashbrown::HashSet;
+use weir_operators::clock::Clock;
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
+use weir_operators::portion::Portion;
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::{Evicted, Loaded, Timer};
 use weir_state::{Horizon, RestoredRows, Since};
@@ -40,10 +44,6 @@ use weir_types::key_range::KeyRange;
 use weir_types::load::ExpiryCounts;
 use weir_types::{Error, Result};
 
-use crate::clock::Clock;
-use crate::element::{Batch, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
-use crate::operators::portion::Portion;
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::memory::MemoryBudget;
 use disk::Disk;
@@ -156,7 +156,7 @@ impl Spilling {
             incomplete: None,
             turn: LargeKeyTurn::default(),
             restoring: None,
-            changes: ChangeTracker::default(),
+            changes: ChangeTracker::new(),
             clock: Clock::Machine,
             operator_clock: Clock::Machine,
             looked_ms: 0,
@@ -582,8 +582,8 @@ impl Operator for Spilling {
         }
         self.fetched = Fetched::Nothing;
         let unrestored = self.restoring.as_mut().map(|restoring| restoring.unrestored(memory)).transpose()?;
-        let since = self.changes.base_of_snapshot(since, unrestored.is_some());
-        if let Some(spilled) = self.disk.freeze(since, memory) {
+        let base_of_disk = self.changes.base_of_disk(since, unrestored.is_some());
+        if let Some(spilled) = self.disk.freeze(base_of_disk, memory) {
             return Ok(Frozen { spilled, unrestored, ..Frozen::default() });
         }
         let frozen = self.operator.freeze(self.changes.base_of_instance(since), memory)?;

@@ -1,16 +1,16 @@
-//! Loads the rows of [partial keys](crate::partial_keys) that an operator requests.
+//! Loads the rows of [partial keys](weir_operators::partial_keys) that an operator requests.
 //!
 //! Items are loaded first, because the operator needs the eager rows of a key to decide whether it must have the others.
 
 use hashbrown::HashSet;
+use weir_operators::element::{Batch, RowOp, Watermark};
+use weir_operators::operator::Timing;
+use weir_operators::partial_keys::{LackingRows, Request, Requests};
 use weir_state::spill::{Item, ItemStore};
 use weir_types::Result;
 
 use super::Spilling;
 use super::phases::Fetched;
-use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::Timing;
-use crate::partial_keys::{LackingRows, Request, Requests};
 
 impl Spilling {
     /// Returns the number of leading rows for which the operator has all rows that it needs of their partial keys, or

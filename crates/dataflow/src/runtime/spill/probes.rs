@@ -1,11 +1,11 @@
 //! Loads the appended rows of a join's input only for the keys that
-//! [probe](crate::partial_keys::PartialKeys::probing_keys) them.
+//! [probe](weir_operators::partial_keys::PartialKeys::probing_keys) them.
 
+use weir_operators::element::{Batch, Watermark};
 use weir_types::Result;
 
 use super::Spilling;
 use super::phases::Fetched;
-use crate::element::{Batch, Watermark};
 
 impl Spilling {
     /// The rest of [`Spilling::fetch`] for an input that needs the rows of the input `probed` only for some keys. The operator

@@ -9,14 +9,14 @@
 //!   being restored counts as spillable. Only one operator at a time restores a large key, because the original job may
 //!   never have held two at once.
 
+use weir_operators::operator::{Operator, Progress, Timing};
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::key_too_large;
-use weir_state::{Horizon, RestoredRows, Since};
+use weir_state::{Horizon, RestoredRows, Runs, Since};
 use weir_types::Result;
 
 use super::Spilling;
 use super::restoring::{Restoring, ScanMode, StoredState};
-use crate::operator::{Progress, Timing};
 use crate::runtime::migration::StateConverter;
 
 /// A restore allows a key to exceed the budget by this much. In the original job, the key may have exceeded the budget by one batch
@@ -51,16 +51,17 @@ impl Spilling {
     /// # Errors
     /// `NOT_FOUND` or `CORRUPT` if a file of the snapshot is missing or damaged.
     pub async fn restore_lazily(&mut self, stored: StoredState, memory: Memory) -> Result<()> {
-        self.restore_lazily_with(stored, None, memory).await
+        self.restore_lazily_with(stored, None, memory).await.map(drop)
     }
 
-    /// Like [`Spilling::restore_lazily`], for stored rows that may need a conversion.
+    /// Like [`Spilling::restore_lazily`], for stored rows that may need a conversion. Returns the runs on
+    /// which the next checkpoint can build.
     pub(crate) async fn restore_lazily_with(
         &mut self,
         stored: StoredState,
         converter: Option<StateConverter>,
         memory: Memory,
-    ) -> Result<()> {
+    ) -> Result<Runs> {
         self.restored_from = Some(Horizon::restored(&stored.parts, stored.range));
         let expired_before_ms = self.operator.expired_before_ms();
         let allows_copies = converter.as_ref().is_none_or(|converter| converter.allows_copies(&expired_before_ms));
@@ -68,7 +69,27 @@ impl Spilling {
         if !allows_copies {
             restoring.forbid_copies();
         }
-        self.end_restore()
+        let runs = restoring.reusable_runs(&expired_before_ms);
+        self.end_restore().map(|()| runs)
+    }
+
+    /// Performs one step of making the spilled result of an eager restore the base of the next checkpoint, if `runs` can
+    /// stand for it. State that is in memory needs no such step.
+    ///
+    /// # Errors
+    /// As [`Spilling::prepare_freeze`].
+    pub(crate) fn build_on(&mut self, runs: &Runs) -> Result<Progress> {
+        if !self.collect()? {
+            return Ok(Progress::More);
+        }
+        let is_possible = self.operator.timing() == Timing::Never && self.disk.has_only_plain_keys();
+        if !is_possible || !runs.are_of(&self.disk.schemas().collect()) {
+            return Ok(Progress::Done);
+        }
+        if self.is_used {
+            return self.evict(self.swept_ms).map(|()| Progress::More);
+        }
+        self.freeze(Since::Start, &uncounted()).map(|_| Progress::Done)
     }
 
     /// Passes rows of a snapshot to the operator.
@@ -166,8 +187,7 @@ impl Spilling {
         if restoring.needs_conversion() {
             return Ok(false);
         }
-        // No checkpoint builds on state that was frozen during a restore, so this loses no record of changes.
-        let tables = self.operator.freeze(Since::Start, &uncounted())?.tables;
+        let tables = self.operator.freeze(self.changes.base_of_examination(), &uncounted())?.tables;
         let in_memory = tables.iter().map(|table| (table.name().to_owned(), table.schema()));
         let mut schemas = in_memory.chain(self.disk.schemas());
         if !schemas.all(|(table, schema)| restoring.adopt_schema(&table, schema)) {

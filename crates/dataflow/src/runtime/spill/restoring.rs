@@ -7,7 +7,7 @@
 //! - Each reader delivers a bounded number of batches at a time.
 //! - While one reader has delivered only part of a key, the other waits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -15,9 +15,10 @@ use arrow_schema::SchemaRef;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::info;
+use weir_operators::operator::Unrestored;
 use weir_state::memory::Memory;
 use weir_state::spill::{RestoreStores, SpillDisk, StoredTables, UnrestoredKeys};
-use weir_state::{RestoredRows, StateReader};
+use weir_state::{Horizon, RestoredRows, Runs, StateReader};
 use weir_types::error::Facts;
 use weir_types::ids::OperatorUid;
 use weir_types::key_range::KeyRange;
@@ -25,7 +26,6 @@ use weir_types::snapshot::OperatorSnapshot;
 use weir_types::{Code, Error, Result};
 
 use super::space::{Job, SpillSpace};
-use crate::operator::Unrestored;
 use crate::runtime::migration::StateConverter;
 
 /// The maximum number of keys in one lookup. Each key requires reading one block of every file.
@@ -60,6 +60,22 @@ impl StoredState {
     pub(crate) fn rows(&self) -> u64 {
         let blocks = self.parts.iter().flat_map(|part| &part.files).flat_map(|file| &file.blocks);
         blocks.filter(|block| block.hashes.overlaps(self.range)).fold(0, |rows, block| rows.saturating_add(block.rows))
+    }
+
+    /// Returns the runs on which the operator's next checkpoint can build, which are empty if the restore changes rows
+    /// without recording that. `schemas` are those of the stored tables, and `expired_before_ms` is the operator's.
+    pub(crate) fn reusable_runs(
+        &self,
+        schemas: BTreeMap<String, SchemaRef>,
+        converter: Option<&StateConverter>,
+        expired_before_ms: &BTreeMap<String, i64>,
+    ) -> Runs {
+        let is_verbatim = converter.is_none_or(|converter| converter.allows_reuse(schemas.keys(), expired_before_ms));
+        // After the end of event time, operators drop the rows that can no longer have results.
+        if !is_verbatim || Horizon::restored(&self.parts, self.range).ended() {
+            return Runs::default();
+        }
+        Runs::restored(&self.parts, self.range, schemas)
     }
 
     fn open(&self, disk: &SpillDisk, memory: &Memory) -> Result<(StateReader, StateReader, StoredTables)> {
@@ -182,6 +198,11 @@ impl Restoring {
 
     pub(super) fn converter(&self) -> Option<&StateConverter> {
         self.converter.as_ref()
+    }
+
+    /// See [`StoredState::reusable_runs`].
+    pub(super) fn reusable_runs(&self, expired_before_ms: &BTreeMap<String, i64>) -> Runs {
+        self.stored.reusable_runs(self.tables.schemas().clone(), self.converter.as_ref(), expired_before_ms)
     }
 
     pub(super) fn needs_conversion(&self) -> bool {

@@ -12,11 +12,11 @@ use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, UInt8Array};
 use arrow::compute::interleave_record_batch;
 use arrow::datatypes::{Int64Type, UInt8Type};
 use arrow_schema::{ArrowError, DataType, Field, Schema};
+use weir_operators::element::{Batch, RowOp};
 use weir_state::spill::{BatchFile, SpillDisk, StoredBatch};
 use weir_types::{Error, Result};
 
 use super::space::{Job, SpillSpace};
-use crate::element::{Batch, RowOp};
 use crate::runtime::exchange::BatchLimits;
 
 /// A block is at most one part in this many of the memory limit, because a merge holds a block of each run.

@@ -5,12 +5,12 @@
 //! time with the next keys. Every key therefore sees the same sequence of times as if it were in memory, but the
 //! results of different keys may be emitted in a different order.
 
+use weir_operators::element::Watermark;
+use weir_operators::operator::{Collector, Progress, Timing};
 use weir_types::Result;
 
 use super::Spilling;
 use super::pacing::SweepPacer;
-use crate::element::Watermark;
-use crate::operator::{Collector, Progress, Timing};
 
 /// An advance of event time or processing time that is in progress.
 #[derive(Clone, Copy, Debug)]

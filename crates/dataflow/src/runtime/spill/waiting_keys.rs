@@ -5,7 +5,7 @@
 
 use hashbrown::HashMap;
 
-use crate::operator::WaitingRows;
+use weir_operators::operator::WaitingRows;
 
 /// A key with fewer rows is cheap to load.
 const ROWS_MIN: usize = 16;

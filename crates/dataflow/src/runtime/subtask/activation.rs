@@ -60,13 +60,13 @@ mod tests {
     use tokio::runtime::Handle;
     use tokio::sync::mpsc;
     use tokio::task::LocalSet;
+    use weir_operators::element::{Element, Watermark};
     use weir_state::LocalCopies;
     use weir_types::debloat::DebloatTarget;
     use weir_types::graph::{Exchange, GroupAggregateSpec, Operator, OperatorSpec};
 
     use super::super::{Control, SubtaskContext};
     use super::*;
-    use crate::element::{Element, Watermark};
     use crate::fixtures::{deployment, edge, graph, sink, source};
     use crate::runtime::channel::{ChannelReceiver, ChannelSender, channel};
     use crate::runtime::grants::SnapshotGrants;
@@ -108,6 +108,7 @@ mod tests {
             files: Handle::current(),
             grants: SnapshotGrants::unlimited(),
             copies: LocalCopies::none(),
+            packer: Arc::default(),
             metrics: Arc::default(),
             memory,
             debloat: DebloatTarget::OFF,

@@ -4,17 +4,19 @@
 
 use tokio::time::Instant;
 use tracing::{debug, info};
+use weir_operators::element::Watermark;
+use weir_operators::operator::Progress;
 use weir_types::ids::BarrierId;
 use weir_types::output::END_OF_INPUT;
 use weir_types::snapshot::{Barrier, BarrierPurpose};
+use weir_types::update::SEEDING_UID;
 use weir_types::{Code, Error, Result};
 
+use super::handover::PendingHandover;
 use super::snapshot::{with_in_flight, with_source};
 use super::{Input, Phase, Subtask, Work};
-use crate::element::Watermark;
-use crate::operator::Progress;
 use crate::runtime::admission::{Admission, Obstacle, admit};
-use crate::runtime::chain::SinkBarrier;
+use crate::runtime::chain::{FrozenOperator, SinkBarrier};
 use crate::runtime::input_gate::AlignedBarrier;
 
 impl Subtask {
@@ -22,7 +24,7 @@ impl Subtask {
     pub(super) fn admit_barriers(&mut self) {
         if let Input::Gate(gate) = &mut self.input {
             if self.work.is_empty()
-                && self.handover.is_none()
+                && self.handover.as_ref().is_none_or(|handover| handover.obstacle() == Obstacle::Seeds)
                 && let Some(barrier) = gate.take_barrier()
             {
                 self.queue_input(Work::Barrier(barrier));
@@ -51,8 +53,9 @@ impl Subtask {
         if !self.work.is_empty() {
             return Some(Obstacle::QueuedWork);
         }
-        if let Some(handover) = &self.handover {
-            return Some(handover.obstacle());
+        let initial_rows = self.handover.as_ref().map(PendingHandover::obstacle);
+        if initial_rows.is_some_and(|obstacle| !obstacle.is_overtaken_by(barrier.purpose())) {
+            return initial_rows;
         }
         let is_reading = self.is_reading();
         let Input::Source(reader) = &mut self.input else { return None };
@@ -146,12 +149,16 @@ impl Subtask {
         self.chain.outputs().barrier(barrier, now)?;
         match frozen {
             Ok(mut frozen) => {
+                self.tallies.record_in(&mut frozen)?;
                 self.clocks.record_in(&mut frozen);
                 let mut in_flight = self.chain.queued_rows();
                 if let Input::Gate(gate) = &self.input {
                     in_flight.extend(self.input_edges.collect(gate.backlog()));
                 }
                 with_in_flight(&mut frozen, in_flight, self.chain.watermark());
+                if self.handover.is_some() {
+                    frozen.push(FrozenOperator::empty(SEEDING_UID, self.chain.watermark()));
+                }
                 self.snapshots.start(aligned, frozen, open, now.elapsed());
             }
             Err(error) => self.snapshots.not_frozen(barrier, error),

@@ -1,18 +1,31 @@
 //! Builds a subtask from its plan. The chained edges of the job graph become the operator tree, and all other edges
 //! become exchanges.
 
+mod restore;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arrow_schema::SchemaRef;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tracing::info;
-use weir_state::store::check_roots;
-use weir_state::{Horizon, LocalCopies, read_state};
+use weir_operators::aggregate::summary::Summarizer;
+use weir_operators::calc::{Calc, FormerCalc};
+use weir_operators::call;
+use weir_operators::clock::Clock;
+use weir_operators::conversion::Converter;
+use weir_operators::dead_letters::{ErrorHandler, Rejections};
+use weir_operators::late::Borders;
+use weir_operators::local_aggregate::LocalAggregate;
+use weir_operators::lookup::{LookupContext, LookupJoin, remote};
+use weir_operators::unnest::Unnest;
+use weir_operators::user_function::UserFunctions;
+use weir_operators::warnings::SourceWarnings;
+use weir_operators::window::assigner::WindowAssigner;
+use weir_state::{LocalCopies, Runs, read_state};
 use weir_types::changelog::Changelog;
+use weir_types::dead_letters::ERROR_MODE;
 use weir_types::debloat::DebloatTarget;
 use weir_types::deployment::ChannelId;
 use weir_types::graph::{Exchange, Operator, OperatorSpec, Output, SinkSpec, SourceSpec};
@@ -25,48 +38,35 @@ use super::activation::PendingActivations;
 use super::channel_groups::channel_groups;
 use super::clocks::OperatorClocks;
 use super::deferred_watermark::DeferredWatermark;
-use super::handover::PendingHandover;
+use super::handover::{HandoverMode, PendingHandover};
+use super::lineage::Lineage;
 use super::mini_batch::MiniBatcher;
 use super::percentiles::summarizers_of_input;
 use super::refreshes::accepts_refreshes;
-use super::row_order::{is_reorderable, needs_last_row_order, needs_time_order};
 use super::snapshot::Snapshots;
 use super::{Input, Phase, Subtask, SubtaskContext, keyed};
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
-use crate::clock::Clock;
-use crate::dead_letters::{ErrorHandler, Rejections};
 use crate::delivery::{OutputNeeds, Retractions};
-use crate::element::Watermark;
-use crate::operators::aggregate::summary::Summarizer;
-use crate::operators::calc::{Calc, FormerCalc};
-use crate::operators::call;
-use crate::operators::local_aggregate::LocalAggregate;
-use crate::operators::lookup::{LookupContext, LookupJoin, remote};
-use crate::operators::unnest::Unnest;
-use crate::operators::user_function::UserFunctions;
-use crate::operators::window::assigner::WindowAssigner;
 use crate::output_position::OutputPosition;
 use crate::read_schedule::ReadSchedule;
-use crate::runtime::chain::{LatestWindowEnd, Link, Node, OperatorChain, Stage, named};
+use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
+use crate::runtime::failed_rows::SubtaskTallies;
 use crate::runtime::handover;
 use crate::runtime::in_flight::InputEdges;
 use crate::runtime::input_gate::{GateEvent, InputGate};
+use crate::runtime::isolation;
 use crate::runtime::key_sampler::KeySampler;
-use crate::runtime::late::Borders;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
-use crate::runtime::migration::StateConverter;
 use crate::runtime::overtaking::OvertakingGate;
 use crate::runtime::plan::{Endpoint, SubtaskPlan};
 use crate::runtime::source_reader::{FileTable, Files, Pairing, ReaderRules, SourceCalls, SourceReader, all_parts};
-use crate::runtime::spill::{Make, Spilling, StoredState};
 use crate::runtime::undo_log::{self, ObsoleteRows};
 use crate::runtime::written_keys::WrittenKeys;
 use crate::sink::{PeerSink, SinkContext};
 use crate::source::SourceContext;
-use crate::warnings::SourceWarnings;
 use crate::write_lease::WriteLease;
 
 pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
@@ -81,6 +81,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         files,
         grants,
         copies,
+        packer,
         metrics,
         memory,
         debloat,
@@ -99,12 +100,18 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         lookup_warnings: &metrics.lookup_warnings,
         operator_warnings: BTreeMap::new(),
         written_keys: BTreeMap::new(),
+        restored_runs: BTreeMap::new(),
         clocks: OperatorClocks::default(),
+        tallies: SubtaskTallies::default(),
         newer_keys: handover::concurrent_corrections(&plan),
         senders: in_order("output", &plan.outputs, outputs)?,
         outputs: Outputs::new(limits).with_borders(Borders::of(&plan.graph)),
     };
-    let is_concurrent = !builder.newer_keys.is_empty();
+    let handover_mode = match (handover::seeds_in_background(&plan), builder.newer_keys.is_empty()) {
+        (true, _) => HandoverMode::Background,
+        (false, true) => HandoverMode::BeforeInput,
+        (false, false) => HandoverMode::BesideInput,
+    };
     let head = builder.head()?;
     let mut root = builder.node(head).await?;
     let input_edges = InputEdges::of(&plan)?;
@@ -122,6 +129,9 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         }
     };
     let clocks = builder.clocks;
+    let tallies = builder.tallies;
+    let restored_runs = Arc::new(builder.restored_runs);
+    let lineage = plan.restore.as_ref().map(|restore| Lineage::restored(&restore.directory, restored_runs));
     let chain = OperatorChain::new(root, builder.outputs);
     let initial_rows = handover::initial_rows(&plan, &builder.operator_warnings, &builder.written_keys)?;
     let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
@@ -129,8 +139,11 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let is_keyed = matches!(input, Input::Gate(_)) && head.uid.is_some() && head.spec.table().is_none();
     let mini_batcher = is_keyed.then(|| MiniBatcher::of(&plan.graph, head, factory, debloat, &memory));
     let incremental = plan.graph.options.checkpoints_incremental;
-    let snapshots =
-        Snapshots::new(plan.id.clone(), files, grants, events, incremental).with_copies(copies).within(plan.roots);
+    let snapshots = Snapshots::new(plan.id.clone(), files, grants, events, incremental)
+        .with_copies(copies)
+        .with_packer(&packer)
+        .with_lineage(lineage.unwrap_or_default())
+        .within(plan.roots);
     Ok(Subtask {
         id: plan.id,
         input,
@@ -138,6 +151,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         key_sampler,
         chain,
         clocks,
+        tallies,
         limits,
         control,
         snapshots,
@@ -150,7 +164,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         rows_in: 0,
         is_idle_deferred: false,
         activations: PendingActivations::default(),
-        handover: initial_rows.map(|rows| PendingHandover::new(rows, is_concurrent)),
+        handover: initial_rows.map(|rows| PendingHandover::new(rows, handover_mode)),
         is_held,
         deferred_watermark: DeferredWatermark::default(),
     })
@@ -187,7 +201,10 @@ struct Builder<'a> {
     /// The handle in which each operator counts its bad rows.
     operator_warnings: BTreeMap<OperatorId, SourceWarnings>,
     written_keys: BTreeMap<OperatorId, WrittenKeys>,
+    /// The restored runs on which the first checkpoint can build.
+    restored_runs: BTreeMap<OperatorUid, Runs>,
     clocks: OperatorClocks,
+    tallies: SubtaskTallies,
     /// The records for the sinks that have not been built yet.
     newer_keys: BTreeMap<OperatorId, handover::NewerKeys>,
     senders: Vec<(ChannelId, ChannelSender)>,
@@ -208,9 +225,13 @@ impl<'a> Builder<'a> {
     fn node(&mut self, operator: &'a Operator) -> futures::future::LocalBoxFuture<'_, Result<Node>> {
         Box::pin(async move {
             let warnings = self.lookup_warnings.with_own_counts();
-            let can_reject = matches!(operator.spec, OperatorSpec::Sink(_) | OperatorSpec::Join(_));
-            let errors = can_reject.then(|| ErrorHandler::of(&self.plan.graph, operator, &warnings));
-            let rejections = errors.flatten().map(Rejections::new);
+            let can_reject =
+                matches!(operator.spec, OperatorSpec::Sink(_) | OperatorSpec::Join(_) | OperatorSpec::Pattern(_));
+            // The reader of a source has its own handler.
+            let is_source = matches!(operator.spec, OperatorSpec::Source(_));
+            let errors = if is_source { None } else { self.error_handler(operator, &warnings) };
+            let rejections = errors.clone().filter(|_| can_reject).map(Rejections::new);
+            self.tallies.restore(self.plan, operator);
             let clock = self.clocks.add(self.plan, operator);
             let make = keyed::maker_with_functions(
                 &self.plan.graph,
@@ -220,20 +241,26 @@ impl<'a> Builder<'a> {
                 &self.functions,
                 rejections.clone(),
             );
+            if let Some(keys) = WrittenKeys::of(self.plan, operator, &warnings) {
+                self.written_keys.insert(operator.id, keys);
+            }
             let mut node = match make.map_err(|error| named(&operator.name, error))? {
-                Some(make) => self.keyed_node(operator, make, clock).await?,
+                Some(make) => {
+                    let (node, runs) = self.keyed_node(operator, make, clock).await?;
+                    self.restored_runs.extend(operator.uid.clone().map(|uid| (uid, runs)));
+                    node
+                }
                 None => {
                     let position = OutputPosition::of(self.plan, operator.uid.as_deref().unwrap_or_default());
-                    let stage = self.stage(operator, &warnings, rejections.clone(), &position).await;
+                    let stage = self.stage(operator, &warnings, errors, rejections.clone(), &position).await;
                     let stage = stage.map_err(|error| named(&operator.name, error))?;
                     let mut node = Node::new(&operator.name, operator.uid.clone(), stage, self.memory);
                     node.store_output_position(position);
                     node
                 }
             };
-            if let Some(keys) = WrittenKeys::of(self.plan, operator, &warnings) {
-                self.written_keys.insert(operator.id, keys.clone());
-                node.record_keys_in(keys);
+            if let Some(keys) = self.written_keys.get(&operator.id) {
+                node.record_keys_in(keys.clone());
             }
             self.newer_keys.remove(&operator.id).into_iter().for_each(|keys| node.record_newer_keys_in(keys));
             self.operator_warnings.insert(operator.id, warnings.clone());
@@ -244,7 +271,7 @@ impl<'a> Builder<'a> {
             if matches!(operator.spec, OperatorSpec::LookupJoin(_))
                 && let Some(input) = InputEdges::chained(self.plan, operator)
             {
-                let restored = self.in_flight_rows(&input).await?;
+                let restored = self.in_flight_rows(operator, &input).await?;
                 node.store_queued_rows(input, restored)?;
             }
             let plan = self.plan;
@@ -258,8 +285,18 @@ impl<'a> Builder<'a> {
                 };
                 node.link(edge.output, link);
             }
+            let seeded_links = handover::seeded_links(plan, operator.id);
+            if handover::seeds_in_background(plan) && !seeded_links.is_empty() {
+                node.hold_changes_for(seeded_links);
+            }
             Ok(node)
         })
+    }
+
+    fn error_handler(&mut self, operator: &Operator, warnings: &SourceWarnings) -> Option<ErrorHandler> {
+        let handler = ErrorHandler::of(&self.plan.graph, operator, warnings)?;
+        self.tallies.add(handler.tally());
+        Some(handler)
     }
 
     fn edge(&mut self, number: u32, exchange: &Exchange) -> Result<usize> {
@@ -274,17 +311,17 @@ impl<'a> Builder<'a> {
         &self,
         operator: &Operator,
         warnings: &SourceWarnings,
+        errors: Option<ErrorHandler>,
         rejections: Option<Rejections>,
         position: &OutputPosition,
     ) -> Result<Stage> {
-        let errors = || ErrorHandler::of(&self.plan.graph, operator, warnings);
         let input = || keyed::input_schema(&self.plan.graph, operator, 0);
         Ok(match &operator.spec {
             OperatorSpec::Source(_) => Stage::Head,
             OperatorSpec::Calc(spec) => {
                 let summarizers = summarizers_of_input(&self.plan.graph, operator);
                 let input = Summarizer::schema_with(&summarizers, input()?);
-                let calc = Calc::from_spec(spec, &input, &operator.schema)?.handling_errors(errors());
+                let calc = Calc::from_spec(spec, &input, &operator.schema)?.handling_errors(errors);
                 let calc = calc.succeeding(FormerCalc::all(&self.plan.graph, operator.id)).over_summaries(summarizers);
                 Stage::Operator(Box::new(self.over_changes(operator, calc, &input)))
             }
@@ -315,19 +352,24 @@ impl<'a> Builder<'a> {
                 Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
             }
             OperatorSpec::Call(spec) => {
-                Stage::Operator(call::build(&self.plan.graph, operator, spec, &self.functions, errors())?)
+                Stage::Operator(call::build(&self.plan.graph, operator, spec, &self.functions, errors)?)
+            }
+            OperatorSpec::Conversion(conversion) => {
+                Stage::Operator(Box::new(Converter::new(conversion.clone(), Arc::clone(&operator.schema))))
             }
             OperatorSpec::Unnest(spec) => {
                 let output = Arc::clone(&operator.schema);
                 let rows = BatchLimits::default().rows;
                 match &spec.windows {
                     Some(windows) => Stage::Operator(Box::new(WindowAssigner::new(spec, windows, output, rows)?)),
-                    None => Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows))),
+                    None => Stage::Operator(Box::new(Unnest::new(spec.clone(), output, rows).handling_errors(errors))),
                 }
             }
             OperatorSpec::Sink(spec) => {
                 let context = self.sink_context(operator, spec, warnings, rejections, position.clone())?;
-                let sink = self.factory.sink(context.clone())?;
+                let loss = self.written_keys.get(&operator.id).map(|keys| keys.loss.clone());
+                let is_confined = self.factory.confined_sink_errors(&self.plan.graph);
+                let sink = isolation::around(loss, is_confined, || self.factory.sink(context.clone()))?;
                 Stage::Sink(undo_log::around(self.plan, operator, &context, sink).await?)
             }
         })
@@ -355,7 +397,7 @@ impl<'a> Builder<'a> {
             is_append_only: self
                 .plan
                 .graph
-                .changelog_of_each()
+                .changelogs_of(self.plan.graph.ending_in(operator.id))
                 .get(&operator.id)
                 .is_some_and(|changes| changes.is_inserts()),
             replaces_all: self.plan.replaces_all,
@@ -401,123 +443,6 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Builds the node of a keyed operator and restores its state.
-    async fn keyed_node(&self, operator: &Operator, make: Make, clock: Clock) -> Result<Node> {
-        let is_ordered = needs_time_order(&self.plan.graph, operator, self.plan.key_range);
-        let make: Make = match needs_last_row_order(&self.plan.graph, operator, self.plan.key_range) {
-            true => Box::new(move || {
-                let mut operator = make()?;
-                operator.order_by_last_rows();
-                Ok(operator)
-            }),
-            false => make,
-        };
-        let first = make().map_err(|error| named(&operator.name, error))?;
-        let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));
-        let mut stored = self.stored(migration.map_or(&operator.uid, |migration| &migration.from).clone()).await?;
-        let converter = stored
-            .as_ref()
-            .and_then(|stored| StateConverter::new(&self.plan.graph, operator, migration, &stored.parts));
-        if let (Some(stored), Some(converter)) = (&mut stored, &converter) {
-            converter.select_files(&mut stored.parts);
-        }
-        let latest_end = LatestWindowEnd::of(&operator.spec, stored.as_ref().map_or(&[], |stored| &stored.parts));
-        let must_restore_eagerly = latest_end.is_some_and(|latest| latest.needs_restored_rows);
-        let node = |stage| {
-            let node =
-                Node::new(&operator.name, operator.uid.clone(), stage, self.memory).with_latest_window_end(latest_end);
-            if is_ordered { node.with_time_order(self.memory) } else { node }
-        };
-        let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
-            None => node(Stage::Operator(first)),
-            Some(space) => {
-                let range = self.plan.key_range;
-                let mut spilling = Spilling::new(first, make, range, space, self.memory)
-                    .with_operator_clock(clock)
-                    .with_reordering(is_reorderable(&self.plan.graph, operator, range));
-                // Do not restore lazily with local copies: it would be too late to fall back from a copy that turns out
-                // to be damaged.
-                if let Some(stored) = stored.take_if(|stored| {
-                    !self.copies.is_on() && !must_restore_eagerly && spilling.can_restore_lazily(stored)
-                }) {
-                    let horizon = Horizon::restored(&stored.parts, stored.range);
-                    let watermark = Watermark(horizon.least_ms());
-                    let read_ahead = SnapshotAccount::new(Arc::clone(self.memory), &operator.name);
-                    let started = spilling.restore_lazily_with(stored, converter, read_ahead).await;
-                    started.map_err(|error| named(&operator.name, error))?;
-                    let mut node = node(Stage::Spilling(Box::new(spilling)));
-                    node.finish_restore(horizon, watermark)?;
-                    return Ok(node);
-                }
-                node(Stage::Spilling(Box::new(spilling)))
-            }
-        };
-        if let Some(stored) = stored {
-            self.restore(operator, stored, converter, &mut node).await?;
-        }
-        Ok(node)
-    }
-
-    /// Returns the location of an operator's state, if the job starts from a snapshot that has state for it.
-    async fn stored(&self, uid: Option<OperatorUid>) -> Result<Option<StoredState>> {
-        let Some((restore, uid)) = self.plan.restore.as_ref().zip(uid) else { return Ok(None) };
-        let parts: Vec<_> = restore.operators.iter().filter(|snapshot| snapshot.uid == uid).cloned().collect();
-        if parts.is_empty() {
-            return Ok(None);
-        }
-        let directory = restore.directory_of(&uid).to_owned();
-        let roots = Arc::clone(&self.plan.roots);
-        let checking = tokio::task::spawn_blocking(move || check_roots(&directory, &roots).map(|()| directory));
-        let directory = checking.await.unwrap_or_else(|error| Err(cut_short(&error)))?;
-        Ok(Some(StoredState { directory, uid, parts, range: self.plan.key_range }))
-    }
-
-    /// Restores an operator's state eagerly.
-    ///
-    /// A blocking thread reads at most a few batches ahead of the slot's thread, so little state is in memory twice.
-    /// That thread may safely block on this one, because no other slot and no snapshot writer needs it.
-    async fn restore(
-        &self,
-        operator: &Operator,
-        stored: StoredState,
-        converter: Option<StateConverter>,
-        node: &mut Node,
-    ) -> Result<()> {
-        let horizon = Horizon::restored(&stored.parts, stored.range);
-        let watermark = match &operator.spec {
-            // The horizon of a processing-time window is not a watermark.
-            OperatorSpec::WindowAggregate(spec) if spec.time_column.is_none() => Watermark::MIN,
-            _ => Watermark(horizon.least_ms()),
-        };
-        let started = Instant::now();
-        let (sender, mut batches) = mpsc::channel(1);
-        let copies = Arc::clone(self.copies);
-        let memory = node.memory();
-        let reading = tokio::task::spawn_blocking(move || {
-            // The send fails, which stops the read, if the subtask has failed or was cancelled.
-            let take = |rows| sender.blocking_send(rows).is_ok();
-            read_state(&copies, &stored.directory, &stored.parts, stored.range, &memory, take)
-                .map_err(|error| stored.blame(error))
-        });
-        while let Some(mut rows) = batches.recv().await {
-            if let Some(converter) = &converter {
-                rows = converter.convert(rows).map_err(|error| named(&operator.name, error))?;
-            }
-            node.restore(rows).await?;
-            // Let the other subtasks of the slot run.
-            tokio::task::yield_now().await;
-        }
-        let read = reading.await.unwrap_or_else(|error| Err(cut_short(&error)));
-        read.map_err(|error| named(&operator.name, error))?;
-        node.finish_restore(horizon, watermark)?;
-        node.spill_if_needed().await?;
-        info!(
-            subtask = %self.plan.id, operator = operator.name, state_bytes = node.state_bytes(),
-            elapsed_ms = started.elapsed().as_millis() as u64, "state restored"
-        );
-        Ok(())
-    }
-
     /// Builds the input of a subtask without a source, and restores its in-flight rows.
     async fn gate(&self, head: &Operator, aligned: InputGate, edges: &InputEdges) -> Result<OvertakingGate> {
         let timeout = match self.plan.graph.options.unaligned_after_ms() {
@@ -527,14 +452,17 @@ impl<'a> Builder<'a> {
         let sizer = BatchSizer::new(self.debloat, BatchLimits::default().rows, 1);
         let memory = SnapshotAccount::new(Arc::clone(self.memory), &head.name);
         let mut gate = OvertakingGate::new(aligned, timeout, sizer, memory);
-        for event in self.in_flight_rows(edges).await? {
+        for event in self.in_flight_rows(head, edges).await? {
             gate.push(event);
         }
         Ok(gate)
     }
 
-    /// Reads this subtask's share of the rows that the restored checkpoint holds for `edges`.
-    async fn in_flight_rows(&self, edges: &InputEdges) -> Result<Vec<GateEvent>> {
+    /// Reads this subtask's share of the rows that the restored checkpoint holds for the input `edges` of `consumer`.
+    async fn in_flight_rows(&self, consumer: &Operator, edges: &InputEdges) -> Result<Vec<GateEvent>> {
+        if handover::is_seeded_again(self.plan, consumer) {
+            return Ok(Vec::new());
+        }
         let Some(stored) = self.stored(Some(IN_FLIGHT_UID.to_owned())).await? else { return Ok(Vec::new()) };
         let edges = edges.clone();
         let reading = tokio::task::spawn_blocking(move || edges.restore(&stored).map_err(|error| stored.blame(error)));
@@ -562,7 +490,7 @@ impl<'a> Builder<'a> {
     }
 
     async fn reader(
-        &self,
+        &mut self,
         operator: &Operator,
         spec: &SourceSpec,
         limits: BatchLimits,
@@ -581,11 +509,15 @@ impl<'a> Builder<'a> {
             store_address: plan.store_address.clone(),
             name: format!("{}-{}-{}", plan.id.job, uid(operator)?, plan.id.index),
         };
-        let pairing = Pairing::new(plan, &uid(operator)?, &mut context);
-        let source = self.factory.source(context)?;
-        let rules = ReaderRules::new(plan, operator, spec, source.awaits_splits(), limits, sizer)?;
         let warnings = self.lookup_warnings.with_own_counts();
-        let errors = ErrorHandler::of(&plan.graph, operator, &warnings);
+        let errors = self.error_handler(operator, &warnings);
+        if errors.as_ref().is_some_and(|errors| errors.tally().is_some()) {
+            // With any error mode, a connector hands its malformed records to the reader instead of failing.
+            context.spec.connector.options.insert(ERROR_MODE.to_owned(), "ignore".to_owned());
+        }
+        let pairing = Pairing::new(plan, &uid(operator)?, &mut context);
+        let mut source = self.factory.source(context)?;
+        let rules = ReaderRules::new(plan, operator, spec, source.awaits_splits(), limits, sizer)?;
         let calls = SourceCalls::of(&plan.graph, operator, spec, &self.functions, errors.as_ref())?;
         let former_steps = plan.graph.options.former_steps(operator.id).unwrap_or_default();
         let former_scan = former_steps.iter().find_map(|step| match &plan.graph.operator(step.operator)?.spec {
@@ -597,7 +529,8 @@ impl<'a> Builder<'a> {
         source.warnings().cloned().into_iter().chain([warnings]).for_each(|handle| node.report_bad_rows_of(handle));
         let files = match listing.first() {
             Some(position) => {
-                let lister = source.lister()?;
+                let lister =
+                    source.files().ok_or_else(|| Error::internal("this source has no files to list"))?.lister();
                 let range = Files::restored_range(plan, position, lister.as_ref());
                 let table = self.file_table(operator, range, node).await?;
                 Some(Files::new(plan, operator, spec, position, table, lister).await?)

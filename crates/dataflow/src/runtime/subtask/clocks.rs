@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use weir_operators::clock::{BarrierClock, Clock, TtlClock, stored_ttl_time_ms};
 use weir_types::graph::{Operator, OperatorSpec};
 use weir_types::ids::OperatorUid;
 use weir_types::materialized::has_tables;
 
 use crate::chain::FrozenOperator;
-use crate::clock::{BarrierClock, Clock, TtlClock, stored_ttl_time_ms};
 use crate::plan::SubtaskPlan;
 
 #[derive(Default)]

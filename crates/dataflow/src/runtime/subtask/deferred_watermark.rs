@@ -9,10 +9,10 @@
 
 use std::collections::VecDeque;
 
+use weir_operators::element::Watermark;
 use weir_types::snapshot::Barrier;
 
 use super::Work;
-use crate::element::Watermark;
 use crate::runtime::admission::Obstacle;
 use crate::runtime::spill::Deferral;
 

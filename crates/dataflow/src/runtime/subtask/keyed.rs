@@ -4,29 +4,29 @@ use std::sync::Arc;
 
 use arrow_schema::SchemaRef;
 use weir_functions::user::FunctionRuntime;
+use weir_operators::aggregate::user::UserAggregate;
+use weir_operators::bounded_keys::BoundedKeys;
+use weir_operators::clock::Clock;
+use weir_operators::dead_letters::{ErrorHandler, Rejections};
+use weir_operators::group::GroupAggregate;
+use weir_operators::join::Join;
+use weir_operators::operator::Keyed;
+use weir_operators::pattern::Matches;
+use weir_operators::temporal_filter::TemporalFilter;
+use weir_operators::ttl::StateTtl;
+use weir_operators::user_function::UserFunctions;
+use weir_operators::warnings::SourceWarnings;
+use weir_operators::window::WindowAggregate;
+use weir_operators::window::session::SessionAggregate;
+use weir_operators::{over, rank};
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, WindowSpec};
 use weir_types::key_range::KeyRange;
 use weir_types::{Error, Result};
 
 use super::percentiles::summarizers_of_output;
 use super::refreshes::refresh_role;
-use crate::clock::Clock;
-use crate::dead_letters::{ErrorHandler, Rejections};
-use crate::operator::Keyed;
-use crate::operators::aggregate::user::UserAggregate;
-use crate::operators::bounded_keys::BoundedKeys;
-use crate::operators::group::GroupAggregate;
-use crate::operators::join::Join;
-use crate::operators::pattern::Matches;
-use crate::operators::temporal_filter::TemporalFilter;
-use crate::operators::ttl::StateTtl;
-use crate::operators::user_function::UserFunctions;
-use crate::operators::window::WindowAggregate;
-use crate::operators::window::session::SessionAggregate;
-use crate::operators::{over, rank};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::spill::Make;
-use crate::warnings::SourceWarnings;
 
 /// Returns the schema of one of an operator's inputs.
 pub(super) fn input_schema<'g>(graph: &'g JobGraph, operator: &Operator, input: usize) -> Result<&'g SchemaRef> {
@@ -119,7 +119,8 @@ pub(super) fn maker_with_functions(
         OperatorSpec::Pattern(spec) => {
             let spec = spec.clone();
             let input = input(0)?;
-            boxed(move || Matches::new(&spec, &input, output(), range))
+            let tally = rejections.as_ref().and_then(Rejections::tally);
+            boxed(move || Ok(Matches::new(&spec, &input, output(), range)?.handling_errors(tally.as_ref())))
         }
         OperatorSpec::TemporalFilter(spec) => {
             let spec = spec.clone();
@@ -145,6 +146,7 @@ pub(super) fn maker_with_functions(
         | OperatorSpec::LocalAggregate(_)
         | OperatorSpec::LookupJoin(_)
         | OperatorSpec::Unnest(_)
+        | OperatorSpec::Conversion(_)
         | OperatorSpec::Call(_)
         | OperatorSpec::Sink(_) => return Ok(None),
     };

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_operators::element::{Batch, Watermark};
 use weir_types::debloat::DebloatTarget;
 use weir_types::graph::{AggregateFunction, AggregateSpec, JobGraph, MiniBatching, Operator, OperatorSpec};
 
@@ -20,7 +21,6 @@ use super::merge_trial::{MergeTrial, RowCounts};
 use super::postponement::Postponement;
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
-use crate::element::{Batch, Watermark};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::input_gate::have_same_types;
 use crate::runtime::memory::MemoryBudget;

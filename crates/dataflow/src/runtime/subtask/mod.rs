@@ -43,6 +43,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use weir_functions::user::FunctionRuntime;
+use weir_operators::element::{Batch, Watermark};
 use weir_state::LocalCopies;
 use weir_types::control::SnapshotDeclined;
 use weir_types::debloat::DebloatTarget;
@@ -54,7 +55,6 @@ use weir_types::transaction::SinkTransaction;
 use weir_types::{Error, Result};
 
 use crate::ConnectorFactory;
-use crate::element::{Batch, Watermark};
 use crate::runtime::admission::Obstacle;
 use crate::runtime::chain::OperatorChain;
 use crate::runtime::channel::{ChannelReceiver, ChannelSender};
@@ -67,6 +67,7 @@ use crate::runtime::key_sampler::KeySampler;
 use crate::runtime::memory::MemoryBudget;
 use crate::runtime::metrics::SubtaskMetrics;
 use crate::runtime::overtaking::OvertakingGate;
+use crate::runtime::packs::Packer;
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::source_reader::SourceReader;
 use activation::PendingActivations;
@@ -155,6 +156,8 @@ pub struct SubtaskContext<'a> {
     pub grants: Arc<SnapshotGrants>,
     /// The local copies of checkpoint files.
     pub copies: Arc<LocalCopies>,
+    /// Packs the small checkpoint files of the job's subtasks on this TaskManager.
+    pub packer: Arc<Packer>,
     /// Its counters.
     pub metrics: Arc<SubtaskMetrics>,
     /// The TaskManager's memory budget.
@@ -171,6 +174,7 @@ pub struct Subtask {
     key_sampler: KeySampler,
     chain: OperatorChain,
     clocks: clocks::OperatorClocks,
+    tallies: crate::runtime::failed_rows::SubtaskTallies,
     limits: BatchLimits,
     control: mpsc::Receiver<Control>,
     snapshots: Snapshots,
@@ -208,7 +212,7 @@ pub enum Work {
         /// The rows.
         batch: Batch,
         /// The partition watermark that determines lateness. See
-        /// [`Collector::passed`](crate::operator::Collector::passed).
+        /// [`Collector::passed`](weir_operators::operator::Collector::passed).
         passed: Watermark,
     },
     /// Process several batches of one input as one, whatever its size.

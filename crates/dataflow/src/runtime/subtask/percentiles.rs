@@ -1,4 +1,4 @@
-//! Finds the lists of an updating aggregation or an `OVER` that only `PERCENTILE` reads, so that [summaries](crate::operators::aggregate::summary)
+//! Finds the lists of an updating aggregation or an `OVER` that only `PERCENTILE` reads, so that [summaries](weir_operators::aggregate::summary)
 //! can replace them.
 //!
 //! The readers must be calcs in the aggregation's chain. No summary then reaches an exchange or a snapshot.
@@ -14,8 +14,8 @@ use weir_functions::codec::decode_logical;
 use weir_functions::{PERCENTILE, encode_expr};
 use weir_types::graph::{AggregateFunction, Exchange, JobGraph, Operator, OperatorSpec};
 
-use crate::operators::aggregate::summary::Summarizer;
-use crate::operators::calc::Expr;
+use weir_operators::aggregate::summary::Summarizer;
+use weir_operators::calc::Expr;
 
 /// Returns a summarizer for each such column of an operator.
 pub(crate) fn summarizers_of_output(graph: &JobGraph, operator: &Operator) -> Vec<Summarizer> {

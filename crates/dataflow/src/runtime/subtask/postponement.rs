@@ -4,8 +4,9 @@
 //! state. During a backlog, the rows are therefore *postponed*: they are sorted by key on disk, until they are as large as the
 //! state that the previous mini-batch has loaded. Their keys stay on disk meanwhile.
 
+use weir_operators::element::{Batch, Watermark};
+
 use super::Work;
-use crate::element::{Batch, Watermark};
 use crate::runtime::input_gate::have_same_types;
 use crate::runtime::spill::Reloads;
 

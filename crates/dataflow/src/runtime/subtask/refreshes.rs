@@ -1,4 +1,4 @@
-//! Decides which operators emit and receive [refreshes](crate::element::RowOp::Refresh).
+//! Decides which operators emit and receive [refreshes](weir_operators::element::RowOp::Refresh).
 //!
 //! An operator such as `SELECT DISTINCT` restarts its TTL for a row that it does not emit again. Without a refresh, the state
 //! that later operators have derived from the row would expire first, and nothing would ever restore it.
@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use weir_functions::codec::decode_logical;
+use weir_operators::calc::Expr;
+use weir_operators::operator::RefreshRole;
 use weir_types::Result;
 use weir_types::graph::{AggregateFunction, AggregateSpec, FunctionCall, JobGraph, Operator, OperatorSpec, Output};
 use weir_types::ids::OperatorId;
 
 use super::keyed::input_schema;
-use crate::operator::RefreshRole;
-use crate::operators::calc::Expr;
 
 /// Returns whether refreshes are of use to an operator, or to one that it can pass them to.
 pub(super) fn accepts_refreshes(graph: &JobGraph, operator: &Operator) -> bool {

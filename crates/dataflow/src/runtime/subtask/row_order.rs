@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use weir_types::graph::{AggregateSpec, JobGraph, Operator, OperatorSpec, OverMode, RowChanges, WindowColumn};
 use weir_types::key_range::KeyRange;
 
-use crate::operators::calc::Expr;
+use weir_operators::calc::Expr;
 
 /// Returns whether reordering the keys of the subtask with `range` leaves all results unchanged.
 pub(super) fn is_reorderable(graph: &JobGraph, operator: &Operator, range: KeyRange) -> bool {

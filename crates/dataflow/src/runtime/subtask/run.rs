@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
+use weir_operators::clock::Clock;
+use weir_operators::element::{Batch, Watermark};
+use weir_operators::operator::Progress;
 use weir_types::event_time::SourceReport;
 use weir_types::{Code, Error, Result};
 
@@ -20,9 +22,6 @@ use super::handover::PendingHandover;
 use super::mini_batch::MiniBatcher;
 use super::snapshot::micros;
 use super::{Control, Input, Outcome, Phase, Subtask, SubtaskEvent, Work};
-use crate::clock::Clock;
-use crate::element::{Batch, Watermark};
-use crate::operator::Progress;
 use crate::runtime::handover::Injection;
 use crate::runtime::input_gate::GateEvent;
 use crate::runtime::source_reader::ReaderEvent;
@@ -116,8 +115,7 @@ impl Subtask {
                     room = true;
                     self.count_wait(stepped_at, scheduled_at);
                 }
-                Wake::Initial(Some(rows)) => self.work.push_back(Work::Inject(rows)),
-                Wake::Initial(None) => self.end_handover(),
+                Wake::Initial(rows) => self.on_initial_rows(rows),
                 Wake::Results => {
                     if !room {
                         self.count_wait(stepped_at, Instant::now());
@@ -199,7 +197,7 @@ impl Subtask {
         };
         let initial_rows = async {
             match &mut self.handover {
-                Some(handover) => handover.rows.try_next().await.map(Wake::Initial),
+                Some(handover) => handover.next(self.rows_in).await.map(Wake::Initial),
                 None => std::future::pending().await,
             }
         };
@@ -261,13 +259,18 @@ impl Subtask {
             }
             _ => (None, None),
         };
-        let clock = if room { self.chain.timer_ms() } else { None };
+        let clock = if room { self.timer_ms() } else { None };
         let clock = clock.map(|timer_ms| {
             let left_ms = timer_ms.saturating_sub(Clock::Machine.now_ms()).clamp(0, TIMER_MS_MAX);
             Instant::now() + Duration::from_millis(left_ms.unsigned_abs())
         });
         let mini_batch = self.mini_batcher.as_ref().and_then(MiniBatcher::deadline);
         [outputs, reading, report, clock, mini_batch].into_iter().flatten().min()
+    }
+
+    /// Returns the time of the next processing-time timer. Its results could retract initial rows, so it waits for them.
+    fn timer_ms(&self) -> Option<i64> {
+        self.chain.timer_ms().filter(|_| !self.handover.as_ref().is_some_and(PendingHandover::blocks_input))
     }
 
     fn on_timer(&mut self, room: bool) -> Result<()> {
@@ -288,7 +291,7 @@ impl Subtask {
                 self.snapshots.try_report(SubtaskEvent::SourceReport(SourceReport { subtask: self.id.clone(), time }));
             }
         }
-        if room && self.chain.timer_ms().is_some_and(|timer_ms| timer_ms <= Clock::Machine.now_ms()) {
+        if room && self.timer_ms().is_some_and(|timer_ms| timer_ms <= Clock::Machine.now_ms()) {
             self.work.push_back(Work::Clock);
         }
         Ok(())

@@ -11,13 +11,15 @@
 //!
 //! Savepoints, and the checkpoints of a job that is configured for full checkpoints, are written in full into their own
 //! directories. The files of incremental checkpoints are stored in the job's shared directory, because later
-//! checkpoints also refer to them.
+//! checkpoints also refer to them. Their small files are [packed](crate::runtime::packs).
 //!
 //! A failed snapshot leaves the subtask running, with one exception. If spilled state cannot be read, no later snapshot
 //! could succeed, so the subtask fails and the job is restored from its last snapshot.
 
+mod draft;
+
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::{AbortHandle, Abortable, select_all, try_join_all};
@@ -25,12 +27,13 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tracing::{debug, info, warn};
+use weir_operators::element::Watermark;
+use weir_operators::operator::InFlightRows;
+use weir_operators::operator::{Frozen, Settled, Unrestored};
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::{FrozenSpill, write_spilled};
-use weir_state::store::SnapshotStore;
 use weir_state::{
-    Budgeted, Increment, LocalCopies, Runs, Since, delete_files, open_store, write_increment, write_spilled_increment,
-    write_tables_while,
+    LocalCopies, Runs, Since, write_increment, write_partial_increment, write_spilled_increment, write_tables_while,
 };
 use weir_types::control::SnapshotDeclined;
 use weir_types::ids::{BarrierId, SnapshotId, SubtaskId};
@@ -42,14 +45,15 @@ use weir_types::{Code, Error, Result};
 
 use super::SubtaskEvent;
 use super::lineage::{ChainRuns, Lineage};
-use crate::element::Watermark;
-use crate::operator::{Frozen, Settled, Unrestored};
 use crate::runtime::chain::FrozenOperator;
-use crate::runtime::grants::{SnapshotGrants, Writer};
-use crate::runtime::in_flight::InFlightRows;
+use crate::runtime::destination::Destination;
+use crate::runtime::grants::SnapshotGrants;
+use crate::runtime::in_flight;
 use crate::runtime::input_gate::AlignedBarrier;
 use crate::runtime::memory::SnapshotAccount;
+use crate::runtime::packs::{Member, Packer};
 use crate::runtime::source_reader::SourceReader;
+use draft::Draft;
 
 type Ending = Pin<Box<dyn Future<Output = Ended>>>;
 
@@ -59,6 +63,8 @@ struct Ended {
     barrier: BarrierId,
     /// The checkpoint and its runs, if it was acknowledged and later checkpoints may build on it.
     written: Option<(SnapshotId, ChainRuns)>,
+    /// Whether a file of the base checkpoint has turned out to be missing or damaged.
+    has_damaged_base: bool,
 }
 
 /// The snapshots whose asynchronous part is in flight.
@@ -68,6 +74,7 @@ pub(super) struct Snapshots {
     grants: Arc<SnapshotGrants>,
     copies: Arc<LocalCopies>,
     roots: Arc<[String]>,
+    packs: Arc<Member>,
     events: mpsc::Sender<SubtaskEvent>,
     incremental: bool,
     lineage: Lineage,
@@ -112,12 +119,23 @@ impl Snapshots {
         let copies = LocalCopies::none();
         let roots = Arc::default();
         let damage = SpillDamage::default();
-        Self { subtask, files, grants, copies, roots, events, incremental, lineage, running, aborts, damage }
+        let packs = Arc::<Packer>::default().join(subtask.clone());
+        Self { subtask, files, grants, copies, roots, packs, events, incremental, lineage, running, aborts, damage }
     }
 
     /// Also keeps local copies of checkpoint files.
     pub(super) fn with_copies(self, copies: Arc<LocalCopies>) -> Self {
         Self { copies, ..self }
+    }
+
+    /// Shares packs with the other subtasks of `packer`.
+    pub(super) fn with_packer(self, packer: &Arc<Packer>) -> Self {
+        Self { packs: packer.join(self.subtask.clone()), ..self }
+    }
+
+    /// Lets the first checkpoint build on the restored one.
+    pub(super) fn with_lineage(self, lineage: Lineage) -> Self {
+        Self { lineage, ..self }
     }
 
     /// Sets the permitted roots. A snapshot directory whose path is under a root must also resolve to a location under
@@ -146,10 +164,13 @@ impl Snapshots {
     /// # Errors
     /// `IO` if spilled state is damaged; the subtask must then fail.
     pub(super) async fn ended(&mut self) -> Result<()> {
-        if let Some(Ended { barrier, written }) = self.running.next().await {
+        if let Some(Ended { barrier, written, has_damaged_base }) = self.running.next().await {
             self.aborts.retain(|running| running.barrier != barrier);
             if let Some((snapshot, runs)) = written {
                 self.lineage.written(&snapshot, runs);
+            }
+            if has_damaged_base {
+                self.lineage.forget();
             }
         }
         self.damage.0.get().map_or(Ok(()), |error| Err(error.clone()))
@@ -182,7 +203,8 @@ impl Snapshots {
             SnapshotKind::Checkpoint => Arc::clone(&self.copies),
             SnapshotKind::Savepoint => LocalCopies::none(),
         };
-        let draft = Draft::new(self.files.clone(), barrier, copies, Arc::clone(&self.roots), writer);
+        let destination = Destination::new(self.files.clone(), barrier, copies, Arc::clone(&self.roots), writer);
+        let draft = Draft::new(destination, Arc::clone(&self.packs));
         let incremental = self.incremental && barrier.kind == SnapshotKind::Checkpoint;
         let base = incremental.then(|| self.lineage.base());
         let part = SnapshotPart {
@@ -197,25 +219,25 @@ impl Snapshots {
         let (abort, registration) = AbortHandle::new_pair();
         self.aborts.push(Writing { barrier: id, snapshot: barrier.snapshot.clone(), since: Instant::now(), abort });
         let memory: Vec<_> = frozen.iter().filter_map(|operator| operator.memory.clone()).collect();
+        let snapshot = barrier.snapshot.clone();
         let work = Abortable::new(
             async move {
                 let (event, runs) = part.finish(frozen, open, &memory, &draft).await;
                 let acknowledged = matches!(event, SubtaskEvent::SnapshotAcked(_));
+                let has_damaged_base = matches!(&event, SubtaskEvent::SnapshotDeclined(declined)
+                    if matches!(declined.error.code, Code::Corrupt | Code::NotFound));
                 // The send fails only if the TaskManager's session for this attempt has ended, so there is nowhere to
                 // report that.
                 let acknowledged = events.send(event).await.is_ok() && acknowledged;
                 if acknowledged {
                     draft.keep();
                 }
-                runs.filter(|_| acknowledged)
+                let written = runs.filter(|_| acknowledged).map(|runs| (snapshot, runs));
+                Ended { barrier: id, written, has_damaged_base }
             },
             registration,
         );
-        let snapshot = barrier.snapshot.clone();
-        self.running.push(Box::pin(async move {
-            let written = work.await.ok().flatten().map(|runs| (snapshot, runs));
-            Ended { barrier: id, written }
-        }));
+        self.running.push(Box::pin(async move { work.await.unwrap_or(Ended { barrier: id, ..Ended::default() }) }));
     }
 
     /// Reports that the subtask declines a snapshot.
@@ -295,15 +317,29 @@ impl SnapshotPart {
             // The draft is then dropped, which stops its writer and frees the writer's memory.
             error = crowded(memory) => Err(error),
         };
-        let (operators, runs): (Vec<_>, Vec<_>) = match written {
-            Ok(operators) => operators.into_iter().unzip(),
+        let sealed = async {
+            let mut written = written?;
+            let files = written.iter_mut().flat_map(|(part, runs)| runs.files_mut().chain(&mut part.files)).collect();
+            let waited = draft.seal(files).await?;
+            Ok((written, waited))
+        };
+        let (mut operators, runs, waited) = match sealed.await {
+            Ok((written, waited)) => {
+                let (operators, runs): (Vec<_>, Vec<_>) = written.into_iter().unzip();
+                (operators, runs, waited)
+            }
             Err(error) => return (declined(&self.subtask, &self.barrier, error), None),
         };
-        self.timings.async_us = micros(started.elapsed());
+        // The wait for other subtasks would make this one look as slow as they are.
+        self.timings.async_us = micros(started.elapsed().saturating_sub(waited));
+        operators.iter_mut().zip(&runs).for_each(|(part, runs)| drop(part.files.splice(..0, runs.files())));
+        let runs = self.base.is_some().then(|| {
+            draft.record_usage(operators.iter().flat_map(|part| &part.files));
+            Arc::new(operators.iter().map(|part| part.uid.clone()).zip(runs).collect())
+        });
         let files = operators.iter().flat_map(|operator| &operator.files);
         let written = files.filter(|file| file.is_written_by(&self.barrier.snapshot));
         let bytes: u64 = written.map(|file| file.bytes).sum();
-        let runs = self.base.is_some().then(|| Arc::new(runs));
         let Self { subtask, barrier, timings, .. } = self;
         if let Some(part) = operators.iter().find(|part| part.is_in_flight()) {
             let in_flight_rows: u64 = part.files.iter().map(|file| file.rows).sum();
@@ -319,6 +355,7 @@ impl SnapshotPart {
         (SubtaskEvent::SnapshotAcked(acked), runs)
     }
 
+    /// Writes an operator's part. The files of the returned runs are not listed in the part yet.
     async fn write(&self, place: usize, operator: FrozenOperator, draft: &Draft) -> Result<(OperatorSnapshot, Runs)> {
         let FrozenOperator {
             uid,
@@ -332,9 +369,10 @@ impl SnapshotPart {
             splits,
             written_keys,
             output_position,
+            failed_rows,
             memory: _,
         } = operator;
-        let files = self.write_files(place, state, draft);
+        let files = self.write_files(&uid, place, state, draft);
         let prepared = async {
             match prepared {
                 Some(prepared) => prepared.await,
@@ -353,68 +391,85 @@ impl SnapshotPart {
             files,
             splits,
             prepared,
-            written_keys,
+            written_keys: written_keys.map(|keys| keys.encode()).unwrap_or_default(),
             output_position: output_position.and_then(|position| position.get()),
+            failed_rows,
         };
         Ok((part, runs))
     }
 
-    /// Writes an operator's state, including the keys that a lazy restore has not reached. Returns the files that the snapshot consists of.
-    async fn write_files(&self, place: usize, mut state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
-        let unrestored = state.unrestored.take();
-        let in_flight = std::mem::take(&mut state.in_flight);
-        let (mut files, runs) = self.write_tables(place, state, draft).await?;
+    /// Writes an operator's state. Returns its runs, and the files that are in no run.
+    async fn write_files(
+        &self,
+        uid: &str,
+        place: usize,
+        mut state: Frozen,
+        draft: &Draft,
+    ) -> Result<(Vec<StateFile>, Runs)> {
         let prefix = state_file_prefix(&self.subtask, place);
         let prefix = if self.base.is_some() { shared_path(&self.barrier.snapshot, &prefix) } else { prefix };
-        for rows in in_flight {
+        let base = self.base.as_ref().map(|base| base.get(uid).cloned().unwrap_or_default());
+        let mut files = Vec::new();
+        for rows in std::mem::take(&mut state.in_flight) {
             let prefix = prefix.clone();
-            files.extend(draft.write(move |store, wanted| Ok([rows.write(store, &prefix, wanted)?])).await?);
+            files
+                .extend(draft.write(move |store, wanted| Ok([in_flight::write(rows, store, &prefix, wanted)?])).await?);
         }
-        if let Some(Unrestored { keys, restore_ended }) = unrestored {
+        let Some(Unrestored { keys, restore_ended }) = state.unrestored.take() else {
+            return match base {
+                _ if state.is_empty() => Ok((files, Runs::default())),
+                Some(base) => Ok((files, self.write_increment(state, base, prefix, draft).await?)),
+                None => Ok((self.write_whole(state, prefix, draft).await?, Runs::default())),
+            };
+        };
+        // The keys that a lazy restore has not reached stay in the restored runs if possible, and are copied otherwise.
+        let mut runs = Runs::default();
+        if let Some(base) = base.filter(|base| state.spilled.is_empty() && base.can_extend(&state.tables)) {
+            let tables = state.tables;
+            let write =
+                draft.write(move |store, wanted| write_partial_increment(tables, &base, store, &prefix, wanted));
+            runs = write.await?.runs;
+        } else {
+            files.extend(self.write_whole(state, prefix.clone(), draft).await?);
             if let Some(keys) = keys {
                 files.extend(draft.write(move |store, wanted| keys.write(store, &prefix, wanted)).await?);
             }
-            restore_ended.await.map_err(|_| Error::new(Code::Cancelled, "the subtask ended before it was restored"))?;
         }
+        restore_ended.await.map_err(|_| Error::new(Code::Cancelled, "the subtask ended before it was restored"))?;
         Ok((files, runs))
     }
 
-    /// Writes the tables on the files thread, incrementally or in full. Returns the files that the snapshot consists
-    /// of.
-    async fn write_tables(&self, place: usize, state: Frozen, draft: &Draft) -> Result<(Vec<StateFile>, Runs)> {
-        if state.is_empty() {
-            return Ok(Default::default());
-        }
-        // An operator's tables are all in memory, or all on the disk.
+    /// Writes an operator's tables in full. They are all in memory, or all on the disk.
+    async fn write_whole(&self, state: Frozen, prefix: String, draft: &Draft) -> Result<Vec<StateFile>> {
         let Frozen { tables, spilled, .. } = state;
-        let prefix = state_file_prefix(&self.subtask, place);
         let damage = self.damage.clone();
-        let Some(base) = &self.base else {
-            let files = draft.write(move |store, wanted| match spilled.as_slice() {
-                [] => write_tables_while(tables, store, &prefix, wanted),
-                spilled => {
-                    write_spilled(spilled, store, &prefix, wanted).inspect_err(|error| damage.note(spilled, error))
-                }
-            });
-            return Ok((files.await?, Runs::default()));
-        };
-        let prefix = shared_path(&self.barrier.snapshot, &prefix);
-        let base = Arc::clone(base);
-        let increment = draft.write(move |store, wanted| {
-            let nothing = Runs::default();
-            let base = base.get(place).unwrap_or(&nothing);
-            match spilled.as_slice() {
-                [] => write_increment(tables, base, store, &prefix, wanted),
-                spilled => write_spilled_increment(spilled, base, store, &prefix, wanted)
-                    .inspect_err(|error| damage.note(spilled, error)),
-            }
+        let write = draft.write(move |store, wanted| match spilled.as_slice() {
+            [] => write_tables_while(tables, store, &prefix, wanted),
+            spilled => write_spilled(spilled, store, &prefix, wanted).inspect_err(|error| damage.note(spilled, error)),
         });
-        let Increment { runs, merge_failures, .. } = increment.await?;
-        for error in merge_failures {
+        write.await
+    }
+
+    /// Writes the changes of an operator's tables, and moves their files out of sparse packs.
+    async fn write_increment(&self, state: Frozen, base: Runs, prefix: String, draft: &Draft) -> Result<Runs> {
+        let Frozen { tables, spilled, .. } = state;
+        let damage = self.damage.clone();
+        let vacated = draft.vacated();
+        let write = draft.write(move |store, wanted| {
+            let mut increment = match spilled.as_slice() {
+                [] => write_increment(tables, &base, store, &prefix, wanted)?,
+                spilled => write_spilled_increment(spilled, &base, store, &prefix, wanted)
+                    .inspect_err(|error| damage.note(spilled, error))?,
+            };
+            store.relocate(&mut increment, &vacated)?;
+            Ok(increment)
+        });
+        let increment = write.await?;
+        for error in increment.merge_failures {
             warn!(subtask = %self.subtask, snapshot = %self.barrier.snapshot, %error, "checkpoint files were not merged");
             metrics::counter!("weir_taskmanager_checkpoint_merges_failed_total").increment(1);
         }
-        Ok((runs.files(), runs))
+        Ok(increment.runs)
     }
 }
 
@@ -424,102 +479,6 @@ async fn crowded(memory: &[Arc<SnapshotAccount>]) -> Error {
         return std::future::pending().await;
     }
     select_all(memory.iter().map(|account| Box::pin(account.crowded()))).await.0
-}
-
-/// A guard for the files of an unacknowledged snapshot part. Dropping it without `keep` cancels the writes and deletes
-/// the files.
-struct Draft {
-    files: Handle,
-    barrier: BarrierId,
-    snapshot: SnapshotId,
-    directory: String,
-    copies: Arc<LocalCopies>,
-    roots: Arc<[String]>,
-    /// Held until all writes and deletions have finished.
-    writer: Arc<Writer>,
-    written: Arc<Mutex<DraftFiles>>,
-}
-
-/// The files written so far. When the draft is dropped, it deletes the listed files, and a write that finishes later
-/// deletes its own.
-#[derive(Default)]
-struct DraftFiles {
-    given_up: bool,
-    files: Vec<StateFile>,
-}
-
-impl Draft {
-    fn new(
-        files: Handle,
-        barrier: &Barrier,
-        copies: Arc<LocalCopies>,
-        roots: Arc<[String]>,
-        writer: Arc<Writer>,
-    ) -> Self {
-        let Barrier { id, snapshot, directory, .. } = barrier.clone();
-        Self { files, barrier: id, snapshot, directory, copies, roots, writer, written: Arc::default() }
-    }
-
-    /// Runs `write` on the files thread. The callback that `write` receives returns `false` once the draft is dropped.
-    async fn write<T: AsRef<[StateFile]> + Send + 'static>(
-        &self,
-        write: impl FnOnce(&dyn SnapshotStore, &dyn Fn() -> bool) -> Result<T> + Send + 'static,
-    ) -> Result<T> {
-        let directory = self.directory.clone();
-        let roots = Arc::clone(&self.roots);
-        let written = Arc::clone(&self.written);
-        let writer = Arc::clone(&self.writer);
-        let copies = Arc::clone(&self.copies);
-        let barrier = self.barrier;
-        let writing = self.files.spawn_blocking(move || {
-            weir_state::store::check_roots(&directory, &roots)?;
-            let store = Budgeted::new(copies.keeping(&directory, barrier, open_store(&directory)?), writer);
-            let files = write(&store, &|| !lock(&written).given_up)?;
-            let mut written = lock(&written);
-            if written.given_up {
-                drop(written);
-                delete_files(&store, files.as_ref())?;
-                return Err(Error::new(Code::Cancelled, "the snapshot was aborted"));
-            }
-            written.files.extend_from_slice(files.as_ref());
-            Ok(files)
-        });
-        writing
-            .await
-            .map_err(|error| Error::internal("writing snapshot files was interrupted").with_detail(error.to_string()))?
-    }
-
-    /// Hands the files over to the snapshot, so that they are not deleted.
-    fn keep(self) {
-        lock(&self.written).files.clear();
-    }
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        let files = {
-            let mut written = lock(&self.written);
-            written.given_up = true;
-            std::mem::take(&mut written.files)
-        };
-        self.writer.give_up();
-        if files.is_empty() {
-            return;
-        }
-        let snapshot = self.snapshot.clone();
-        let directory = std::mem::take(&mut self.directory);
-        let writer = Arc::clone(&self.writer);
-        self.files.spawn_blocking(move || {
-            let _until_deleted = writer;
-            if let Err(error) = open_store(&directory).and_then(|store| delete_files(store.as_ref(), &files)) {
-                warn!(%snapshot, directory, %error, "could not remove the files of an aborted snapshot");
-            }
-        });
-    }
-}
-
-fn lock(written: &Mutex<DraftFiles>) -> MutexGuard<'_, DraftFiles> {
-    written.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Adds a source's split positions and the records of its files to the frozen head operator of its chain.
@@ -535,20 +494,8 @@ pub(super) fn with_source(frozen: &mut [FrozenOperator], reader: &mut SourceRead
 /// Adds the rows that the barrier has overtaken, if any, as a part after those of the operators.
 pub(super) fn with_in_flight(frozen: &mut Vec<FrozenOperator>, in_flight: Vec<InFlightRows>, watermark: Watermark) {
     if !in_flight.is_empty() {
-        frozen.push(FrozenOperator {
-            uid: IN_FLIGHT_UID.to_owned(),
-            watermark,
-            released: Vec::new(),
-            latest_window_end_ms: None,
-            expired_before_ms: Default::default(),
-            ttl_time_ms: None,
-            state: Frozen { in_flight, ..Frozen::default() },
-            prepared: None,
-            splits: Vec::new(),
-            written_keys: Vec::new(),
-            output_position: None,
-            memory: None,
-        });
+        let state = Frozen { in_flight, ..Frozen::default() };
+        frozen.push(FrozenOperator { state, ..FrozenOperator::empty(IN_FLIGHT_UID, watermark) });
     }
 }
 
@@ -563,6 +510,9 @@ fn start_delay_us(aligned: &AlignedBarrier) -> u64 {
 pub(super) fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
+
+#[cfg(test)]
+mod pack_tests;
 
 #[cfg(test)]
 mod tests;

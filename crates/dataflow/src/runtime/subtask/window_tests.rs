@@ -313,6 +313,7 @@ async fn build_windows(deployment: &Deployment, files: &Handle, memory: &Arc<Mem
         files: files.clone(),
         grants: SnapshotGrants::unlimited(),
         copies: LocalCopies::none(),
+        packer: Arc::default(),
         metrics: Arc::default(),
         memory: Arc::clone(memory),
         debloat: DebloatTarget::OFF,

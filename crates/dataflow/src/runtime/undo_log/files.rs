@@ -13,6 +13,8 @@ use arrow::ipc::writer::StreamWriter;
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
+use weir_operators::element::Batch;
+use weir_operators::warnings::SourceWarnings;
 use weir_state::open_store;
 use weir_state::store::{SHARED_DIRECTORY, SnapshotStore};
 use weir_types::backoff::Backoff;
@@ -24,9 +26,7 @@ use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::reversals::{converted, failed};
-use crate::element::Batch;
 use crate::runtime::plan::SubtaskPlan;
-use crate::warnings::SourceWarnings;
 
 /// The number of the empty file with which a subtask reports that it has applied its share of the reversals.
 pub(super) const MARKER: u64 = 0;

@@ -9,7 +9,7 @@ use arrow_schema::{ArrowError, Field, Schema, SchemaRef};
 use hashbrown::{HashMap, HashSet};
 use weir_types::{Error, Result};
 
-use crate::element::{Batch, RowOp};
+use weir_operators::element::{Batch, RowOp};
 
 /// The memory for keys that have been logged. A forgotten key is only logged again.
 const LOGGED_BYTES_MAX: usize = 32 << 20;

@@ -1,5 +1,6 @@
 //! Finds the sink subtask that a key reaches, so that this subtask can hold the key's reversal after a rescale or an edit.
 
+use weir_operators::element::Batch;
 use weir_state::key_hash::hash_keys;
 use weir_types::Result;
 use weir_types::graph::{Exchange, Operator, OperatorSpec};
@@ -7,7 +8,6 @@ use weir_types::ids::Parallelism;
 use weir_types::key_range::KeyRange;
 
 use super::reversals::filter;
-use crate::element::Batch;
 use crate::runtime::handover::{is_corrected_locally, keys_after, state_keys};
 use crate::runtime::plan::SubtaskPlan;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, Sleep, sleep_until};
+use weir_operators::element::{Batch, Watermark};
 use weir_types::graph::UndoLogging;
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::{Barrier, SnapshotKind};
@@ -16,7 +17,6 @@ use weir_types::{Error, Result};
 use super::ObsoleteRows;
 use super::files::UndoFiles;
 use super::reversals::{FirstChanges, HeldReversals, without_update_before};
-use crate::element::{Batch, Watermark};
 use crate::sink::{PendingRows, Prepared, Sink, SinkContext};
 
 /// The limit on queued bytes for the slowest and for the fastest destinations.
@@ -180,6 +180,7 @@ impl UndoLoggingSink {
 }
 
 #[async_trait(?Send)]
+#[deny(clippy::missing_trait_methods, reason = "a wrapper must pass every call on")]
 impl Sink for UndoLoggingSink {
     fn write(&mut self, batch: &Batch) -> Result<()> {
         let reversals = self.changes.as_mut().map(|changes| changes.reversals(batch)).transpose()?.flatten();

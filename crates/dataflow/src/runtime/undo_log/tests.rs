@@ -6,9 +6,9 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
 use arrow::datatypes::Int64Type;
 use proptest::prelude::*;
+use weir_operators::element::{Batch, RowOp};
 
 use super::reversals::{FirstChanges, HeldReversals, backwards};
-use crate::element::{Batch, RowOp};
 
 type Table = BTreeMap<i64, i64>;
 

@@ -9,15 +9,20 @@ mod sketch;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arrow::array::RecordBatch;
+use weir_operators::element::{Batch, RowOp};
+use weir_operators::warnings::SourceWarnings;
 use weir_state::key_hash::hash_keys;
 use weir_types::graph::{Operator, OperatorSpec};
 use weir_types::snapshot::OperatorSnapshot;
 use weir_types::{Code, Error};
 
-use crate::element::{Batch, RowOp};
+use crate::runtime::isolation::RowLoss;
 use crate::runtime::plan::SubtaskPlan;
-use crate::warnings::SourceWarnings;
 pub(crate) use sketch::KeySketch;
+
+/// The flags in the first byte of an encoded summary.
+const IS_PARTIAL: u8 = 1;
+const HAS_LOST_ROWS: u8 = 2;
 
 /// The knowledge of some sink subtasks about the rows of their table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,17 +48,17 @@ impl KeySummary {
     }
 
     fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![u8::from(self.is_partial)];
+        let mut bytes = vec![if self.is_partial { IS_PARTIAL } else { 0 }];
         bytes.extend(self.doubtful_rows.to_le_bytes());
         self.sketch.encode(&mut bytes);
         bytes
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (is_partial, rest) = bytes.split_first()?;
+        let (flags, rest) = bytes.split_first()?;
         let (doubtful_rows, rest) = rest.split_first_chunk()?;
         let sketch = KeySketch::decode(rest)?;
-        Some(Self { sketch, is_partial: *is_partial != 0, doubtful_rows: u64::from_le_bytes(*doubtful_rows) })
+        Some(Self { sketch, is_partial: *flags != 0, doubtful_rows: u64::from_le_bytes(*doubtful_rows) })
     }
 }
 
@@ -66,6 +71,25 @@ pub(crate) struct WrittenKeys {
     /// Whether an update has its old row, so that either row can arrive without the other.
     has_update_before: bool,
     warnings: SourceWarnings,
+    pub(crate) loss: RowLoss,
+}
+
+/// The summary of a sink subtask at a barrier.
+#[derive(Debug)]
+pub struct FrozenKeys {
+    encoded: Vec<u8>,
+    loss: RowLoss,
+}
+
+impl FrozenKeys {
+    /// Returns the value of [`OperatorSnapshot::written_keys`]. The sink must have prepared the barrier, because it can
+    /// lose rows until then.
+    pub(crate) fn encode(mut self) -> Vec<u8> {
+        if self.loss.has_occurred() {
+            self.encoded[0] |= HAS_LOST_ROWS;
+        }
+        self.encoded
+    }
 }
 
 impl WrittenKeys {
@@ -95,8 +119,16 @@ impl WrittenKeys {
             primary_key: spec.primary_key.clone(),
             has_update_before: plan.graph.changelog(sink.id).update_before,
             warnings: warnings.clone(),
+            loss: RowLoss::new(&spec.table, warnings),
         };
         keys.replace(summary);
+        let has_lost_rows =
+            |part: &&OperatorSnapshot| part.written_keys.first().is_some_and(|flags| flags & HAS_LOST_ROWS != 0);
+        let mut corrections = plan.handover.iter().flat_map(|handover| &handover.corrections);
+        let is_repaired = corrections.any(|correction| correction.sink == sink.id && correction.stored.is_some());
+        if parts.iter().any(has_lost_rows) && !is_repaired {
+            keys.loss.record(Error::new(Code::FailedPrecondition, "the target has rejected rows before a restart"));
+        }
         Some(keys)
     }
 
@@ -149,9 +181,8 @@ impl WrittenKeys {
         *self.lock() = summary;
     }
 
-    /// Returns the value of [`OperatorSnapshot::written_keys`].
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        self.lock().encode()
+    pub(crate) fn freeze(&self) -> FrozenKeys {
+        FrozenKeys { encoded: self.lock().encode(), loss: self.loss.clone() }
     }
 
     fn lock(&self) -> MutexGuard<'_, KeySummary> {

@@ -5,6 +5,7 @@ mod build;
 mod index;
 mod path;
 mod value;
+mod variant;
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -74,6 +75,8 @@ pub(super) const FUNCTIONS: &[Definition] = &[
     .fails_unless(is_quiet),
     function("$is_json", &[Param::Text, Param::Text], 2, Returns::Always(DataType::Boolean), Nulls::Never, is_json)
         .never_fails(),
+    function("$variant_item", &[Param::Text, Param::Any], 2, Returns::Argument(0), Nulls::Maybe, variant::item)
+        .variadic(),
     // Arguments: a string, and whether objects may have duplicate keys.
     function("parse_json", &[Param::Text, Param::Bool], 1, Returns::Argument(0), Nulls::Propagate, |a| parse(a, false)),
     function("try_parse_json", &[Param::Text, Param::Bool], 1, Returns::Argument(0), Nulls::Maybe, |a| parse(a, true))

@@ -89,6 +89,10 @@ impl Grammar<'_, '_> {
                 "float4"
             }
             "float" => "float8",
+            // As an extension, an unsigned type is the next wider one.
+            "tinyint" if self.accept("unsigned") => "int2",
+            "smallint" | "int2" if self.accept("unsigned") => "int4",
+            "int" | "integer" | "int4" | "bigint" | "int8" if self.accept("unsigned") => "int8",
             "time" if self.has_time_zone()? => "timetz",
             "timestamp" if self.has_time_zone()? => "timestamptz",
             word => SYNONYMS.iter().find(|(synonym, _)| *synonym == word).map_or(word, |(_, name)| name),

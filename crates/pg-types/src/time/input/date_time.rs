@@ -121,7 +121,7 @@ impl Fields {
             };
             match (token.shape, label) {
                 (Shape::Number | Shape::Compound, Some(Label::Julian)) => fields.read_julian_day(token.text)?,
-                (Shape::Clock, None | Some(Label::Time)) => set(&mut fields.clock, parse_clock(token.text, false)?)?,
+                (Shape::Clock, None | Some(Label::Time)) => set(&mut fields.clock, parse_clock(token.text)?)?,
                 (Shape::Number, Some(Label::Time)) => fields.read_packed_time(token.text)?,
                 (Shape::Compound, None) if expects_date => fields.read_date(token.text)?,
                 (Shape::Compound, _) => fields.read_zone(token.text)?,

@@ -4,45 +4,13 @@ use super::tokens::{Shape, Token, parse_clock, parse_fraction, split_field, spli
 use super::{Fault, Parsed, require};
 use crate::time::Interval;
 use crate::time::calendar::{DAY, DAYS_PER_MONTH, HOUR, MINUTE, SECOND};
-use crate::time::truncation::truncate_interval;
 use crate::time::units::Unit;
-use crate::{IntervalStyle, Result, SqlState};
+use crate::{IntervalStyle, Result};
 
 pub(in crate::time) fn parse_interval(text: &str, style: IntervalStyle) -> Result<Interval> {
-    parse(text, Qualifier { leading: Unit::Year, trailing: Unit::Second }, style)
-}
-
-/// Parses a literal with a qualifier, such as `INTERVAL '1:30' HOUR TO MINUTE`. The names of the fields can have any
-/// case. A number without a unit counts the last field, and the less significant fields are discarded.
-pub fn parse_interval_with_fields(text: &str, leading: &str, trailing: Option<&str>) -> Result<Interval> {
-    let field = |name: &str| {
-        let fields = [Unit::Year, Unit::Month, Unit::Day, Unit::Hour, Unit::Minute, Unit::Second];
-        Unit::named(&name.to_ascii_lowercase())
-            .filter(|unit| fields.contains(unit))
-            .ok_or_else(|| SqlState::SYNTAX_ERROR.error(format!("\"{name}\" is not a field of an interval")))
-    };
-    let qualifier = Qualifier { leading: field(leading)?, trailing: field(trailing.unwrap_or(leading))? };
-    if let Some(trailing) = trailing
-        && (qualifier.leading <= qualifier.trailing
-            || (qualifier.leading > Unit::Day) != (qualifier.trailing > Unit::Day))
-    {
-        return Err(SqlState::SYNTAX_ERROR.error(format!("an interval cannot have the fields {leading} TO {trailing}")));
-    }
-    let interval = parse(text, qualifier, IntervalStyle::Postgres)?;
-    Ok(if qualifier.trailing == Unit::Second { interval } else { truncate_interval(interval, qualifier.trailing) })
-}
-
-/// The most and the least significant field of a literal.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Qualifier {
-    leading: Unit,
-    trailing: Unit,
-}
-
-fn parse(text: &str, qualifier: Qualifier, style: IntervalStyle) -> Result<Interval> {
     let interval = match text.strip_prefix('P') {
         Some(designators) => parse_iso(designators),
-        None => tokenize(&text.to_ascii_lowercase()).and_then(|tokens| parse_tokens(&tokens, qualifier, style)),
+        None => tokenize(&text.to_ascii_lowercase()).and_then(|tokens| parse_tokens(&tokens, style)),
     };
     interval.map_err(|fault| fault.into_error("interval", text))
 }
@@ -113,7 +81,7 @@ impl Total {
 }
 
 /// Reads the tokens from the last to the first, because a unit follows its quantity.
-fn parse_tokens(tokens: &[Token<'_>], qualifier: Qualifier, style: IntervalStyle) -> Parsed<Interval> {
+fn parse_tokens(tokens: &[Token<'_>], style: IntervalStyle) -> Parsed<Interval> {
     let (tokens, is_ago) = match tokens {
         [Token { text: "infinity", sign, .. }] => return Ok(Interval::infinite(*sign != Some('-'))),
         [rest @ .., Token { text: "ago", sign: None, .. }] => (rest, true),
@@ -125,7 +93,7 @@ fn parse_tokens(tokens: &[Token<'_>], qualifier: Qualifier, style: IntervalStyle
         first.sign.filter(|_| style == IntervalStyle::SqlStandard && others.iter().all(|token| token.sign.is_none()));
     let mut total = Total::default();
     let mut used_units = 0_u32;
-    let mut unit = (!is_ago).then_some(qualifier.trailing);
+    let mut unit = (!is_ago).then_some(Unit::Second);
     let mut awaits_quantity = false;
     for token in tokens.iter().rev() {
         if token.shape == Shape::Word {
@@ -136,7 +104,7 @@ fn parse_tokens(tokens: &[Token<'_>], qualifier: Qualifier, style: IntervalStyle
         }
         let sign = if token.sign.or(shared_sign) == Some('-') { -1 } else { 1 };
         let (smallest, largest) = if token.text.contains(':') {
-            add_clock(&mut total, token.text, sign, qualifier)?
+            add_clock(&mut total, token.text, sign)?
         } else {
             add_quantity(&mut total, token.text, sign, unit)?
         };
@@ -151,8 +119,8 @@ fn parse_tokens(tokens: &[Token<'_>], qualifier: Qualifier, style: IntervalStyle
 }
 
 /// Adds a time such as `4:05:06`, and returns the range of units that it gives.
-fn add_clock(total: &mut Total, text: &str, sign: i8, qualifier: Qualifier) -> Parsed<(Unit, Unit)> {
-    let clock = parse_clock(text, qualifier == Qualifier { leading: Unit::Minute, trailing: Unit::Second })?;
+fn add_clock(total: &mut Total, text: &str, sign: i8) -> Parsed<(Unit, Unit)> {
+    let clock = parse_clock(text)?;
     let microseconds = clock.minute * MINUTE + clock.second * SECOND + clock.microsecond;
     total.add(i128::from(sign) * i128::from(clock.hour), 0.0, Unit::Hour)?;
     total.add(i128::from(sign) * i128::from(microseconds), 0.0, Unit::Microsecond)?;

@@ -6,7 +6,6 @@ mod tokens;
 
 pub(super) use date_time::{parse_date, parse_time, parse_timestamp, parse_timestamp_tz};
 pub(super) use interval::parse_interval;
-pub use interval::parse_interval_with_fields;
 pub(super) use tokens::parse_offset;
 
 use crate::{Error, SqlState};

@@ -151,8 +151,8 @@ pub(super) fn parse_microseconds(text: &str) -> Parsed<i64> {
     Ok((parse_fraction(text)? * SECOND as f64).round_ties_even() as i64)
 }
 
-/// Reads `h:m:s`, `h:m` or `m:s`. Two numbers are the latter if they have a fraction, or if `prefers_seconds`.
-pub(super) fn parse_clock(text: &str, prefers_seconds: bool) -> Parsed<Clock> {
+/// Reads `h:m:s`, `h:m` or `m:s`. Two numbers are the latter if they have a fraction.
+pub(super) fn parse_clock(text: &str) -> Parsed<Clock> {
     let (first, rest) = split_integer(text)?;
     let (second, rest) = split_field(rest.strip_prefix(':').ok_or(Fault::Syntax)?)?;
     let clock = match rest.strip_prefix(':') {
@@ -160,7 +160,7 @@ pub(super) fn parse_clock(text: &str, prefers_seconds: bool) -> Parsed<Clock> {
             let (third, rest) = split_field(rest)?;
             Clock { hour: first, minute: second, second: third, microsecond: parse_microseconds(rest)? }
         }
-        None if rest.is_empty() && !prefers_seconds => Clock { hour: first, minute: second, ..Clock::default() },
+        None if rest.is_empty() => Clock { hour: first, minute: second, ..Clock::default() },
         None => Clock { hour: 0, minute: first, second, microsecond: parse_microseconds(rest)? },
     };
     require(clock.minute < 60 && clock.second <= 60, Fault::FieldOverflow)?;

@@ -1,10 +1,10 @@
 //! Calls the functions of Flink's dialect.
 
+use weir_functions::postgres::foreign::{Implementation, Input, constant, scalar_body, zone_name};
 use weir_pg_sql::plan::Expr;
-use weir_pg_types::{Context, Datum, Type, io};
+use weir_pg_types::{Context, Datum, Type, Volatility, io};
 use weir_sql::{flink_expression, is_flink_function};
 
-use super::{Implementation, Input, constant, scalar_body, zone_name};
 use crate::error::StatementResult;
 
 /// Resolves a call, or returns `None` if no function has the name.
@@ -35,7 +35,7 @@ pub(super) fn expression(sql: &str, operands: &[Expr], context: &Context) -> Sta
     let bound = flink_expression(&text, &types, &zone_name(context))?;
     Ok(Implementation {
         result_type: bound.result_type.clone(),
-        is_volatile: bound.is_volatile,
+        volatility: if bound.is_volatile { Volatility::Volatile } else { Volatility::Stable },
         body: scalar_body(inputs, move |columns| Ok(bound.evaluate(columns, 1)?)),
     })
 }

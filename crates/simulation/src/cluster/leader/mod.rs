@@ -24,8 +24,8 @@ use weir_coordination::leader::{
 use weir_coordination::metadata::{Command, Deleter, RULES, Reply, State};
 use weir_coordination::scheduler;
 use weir_metadata_proto::commands::{decode_reply, encode_command};
-use weir_replication::Status;
-use weir_replication::stepwise::Request;
+use weir_raft_log::Status;
+use weir_raft_log::stepwise::Request;
 use weir_state::manifest::{ABORT_MARKER_BYTES_MAX, Manifest};
 use weir_types::control::FromTaskManager;
 use weir_types::ids::{ClusterId, JobId, Parallelism, RequestId, SnapshotId, TaskManagerId, Term};
@@ -79,7 +79,7 @@ enum Then {
 }
 
 /// The pending result of a proposal.
-type Answer = oneshot::Receiver<weir_replication::Result<bytes::Bytes>>;
+type Answer = oneshot::Receiver<weir_raft_log::Result<bytes::Bytes>>;
 
 pub(super) struct Leader {
     pub(super) leadership: Leadership,
@@ -92,7 +92,7 @@ pub(super) struct Leader {
     is_dispatching: bool,
     commits: VecDeque<(Command, Then)>,
     /// The batch of commands in flight: each command's receiver, its result if it has arrived, and its follow-up.
-    committing: VecDeque<(Answer, Option<weir_replication::Result<bytes::Bytes>>, Then)>,
+    committing: VecDeque<(Answer, Option<weir_raft_log::Result<bytes::Bytes>>, Then)>,
     /// TaskManagers that have registered and are not lost, with their last session.
     sessions: BTreeMap<TaskManagerId, SessionId>,
     /// Manifests that wait until their bytes are charged.
@@ -277,7 +277,7 @@ impl Leader {
             *outcome = match answer.try_recv() {
                 Ok(answered) => Some(answered),
                 Err(TryRecvError::Empty) => return,
-                Err(TryRecvError::Closed) => Some(Err(weir_replication::Error::OutcomeUnknown)),
+                Err(TryRecvError::Closed) => Some(Err(weir_raft_log::Error::OutcomeUnknown)),
             };
         }
         for (_, outcome, then) in std::mem::take(&mut self.committing) {

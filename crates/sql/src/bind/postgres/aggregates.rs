@@ -1,25 +1,37 @@
 //! Computes PostgreSQL's aggregates and window functions from those that the operators have.
 
 use arrow::datatypes::DataType;
+use datafusion::common::ScalarValue;
 use sqlparser::ast::{
     self, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
 };
+use weir_functions::postgres::numerics::{OF_DISTINCT, PART, PART_EXPONENTS};
 use weir_functions::types;
+use weir_pg_types::arrow::{is_numeric_type, numeric_type};
 use weir_pg_types::{Body, Scalar, Type, registry};
 use weir_types::Result;
 
 use super::lossy::{check_restorable, has_lost_days};
+use super::numerics::{computed, converted, key};
 use super::term::{Term, placeholder};
 use crate::bind::aggregates::Aggregate;
 use crate::bind::{Context, Value};
 use crate::error::unsupported;
 use crate::syntax::clauses::arguments;
+use crate::syntax::dialect::Rules;
 use crate::syntax::postgres_clauses::JSON_ELEMENT;
 use crate::syntax::script::parse_expression;
 
 /// The variances of exact numbers, from their count, their sum and the sum of their squares.
 const SAMPLE_VARIANCE: &str = "($1 * $3 - $2::numeric * $2) / nullif($1::numeric * ($1 - 1), 0)";
 const POPULATION_VARIANCE: &str = "($1 * $3 - $2::numeric * $2) / nullif($1::numeric * $1, 0)";
+
+/// PostgreSQL gives a standard deviation the scale of its variance, and drops the scale of a variance of zero.
+const EXACT_VARIANCE: &str = "CASE WHEN $1 = 0 THEN 0 ELSE $1 END";
+const EXACT_DEVIATION: &str = "CASE WHEN $1 = 0 THEN 0 ELSE round(sqrt(round($1, scale($1) + 30)), scale($1)) END";
+
+/// The greatest precision of numbers whose squares a decimal can add for any practical number of rows.
+const SQUARED_DIGITS_MAX: u8 = 14;
 
 /// The greatest scale of numbers whose squares a column holds exactly.
 const SQUARED_SCALE_MAX: i8 = 10;
@@ -46,10 +58,11 @@ impl Context<'_> {
             self.check_days_are_known(&ast::Expr::Function(call.clone()), std::slice::from_ref(&element), &Type::TEXT)?;
             return self.formula_of_terms(text, &[element]).map(Some);
         }
-        // The parser has expanded the call into Flink's functions, which write other text than PostgreSQL's.
-        if name == "$json_text" {
-            let what = "JSON_ARRAYAGG or JSON_OBJECTAGG in a materialized view";
-            return Err(unsupported(self.at, what, "Use json_agg or json_object_agg."));
+        if let ("$json_arrayagg" | "$json_objectagg", [aggregate, value]) = (name.as_str(), arguments(call).as_slice())
+        {
+            let is_binary = self.of_rows(call).term(value)?.data_type() == Type::JSONB;
+            let text = if is_binary { "$1::jsonb" } else { "$1" };
+            return self.formula_of_terms(text, &[self.term(aggregate)?.parenthesized()]).map(Some);
         }
         if call.over.is_none() && Aggregate::named(&name.to_uppercase()).is_none() && name != "grouping" {
             if registry().overloads(&name).iter().any(|it| matches!(it.body, Body::Aggregate(_) | Body::OrderedSet(_)))
@@ -59,10 +72,7 @@ impl Context<'_> {
             }
             return Ok(None);
         }
-        let rows = match call.over {
-            Some(_) => Self { overs: None, scalars: None, ..self },
-            None => Self { calls: None, scalars: self.scalars.and_then(|scalars| scalars.of_rows()), ..self },
-        };
+        let rows = self.of_rows(call);
         let aggregation = Aggregation { call, groups: self, rows };
         let term = match (name.as_str(), arguments(call).as_slice()) {
             ("ntile" | "grouping", _) => self.formula("$1::int4", [self.function(call)?])?,
@@ -82,14 +92,28 @@ impl Context<'_> {
                 let row = aggregation.native(&name, rows.row_of(vec![value])?)?;
                 Term::Native(Value { lossy_type, ..self.field(row, "EXPR$0")? })
             }
+            ("lag" | "lead", [argument, _, default])
+                if matches!(rows.term(default)?, Term::Literal(ast::Value::SingleQuotedString(_))) =>
+            {
+                aggregation.with_typed_default(&rows.term(argument)?, &rows.term(default)?)?
+            }
             ("any_value" | "first_value" | "lag" | "last_value" | "lead" | "nth_value", [argument, rest @ ..]) => {
                 let default = rest.get(1).map(|default| rows.bind(default)).transpose()?;
                 let lossy_type = rows.bind(argument)?.lossy_type.or(default.and_then(|default| default.lossy_type));
                 Term::Native(Value { lossy_type, ..self.function(call)? })
             }
+            ("collect", _) => Term::Native(Self { is_flink_argument: true, ..self }.function(call)?),
             _ => Term::Native(self.function(call)?),
         };
         Ok(Some(term))
+    }
+
+    /// Returns the context of the arguments of an aggregate or a window function.
+    fn of_rows(self, call: &ast::Function) -> Self {
+        match call.over {
+            Some(_) => Self { overs: None, scalars: None, ..self },
+            None => Self { calls: None, scalars: self.scalars.and_then(|scalars| scalars.of_rows()), ..self },
+        }
     }
 
     /// Binds an expression over `$1` to `$n` by PostgreSQL's rules.
@@ -114,12 +138,28 @@ impl Aggregation<'_> {
         Context { operands: &[argument], ..self.groups }.function(&call)
     }
 
+    /// Binds `lag` or `lead` with a literal as its default, which takes the type of the argument.
+    fn with_typed_default(self, argument: &Term, default: &Term) -> Result<Term> {
+        let Value { data_type, lossy_type, .. } = self.rows.stored(argument)?;
+        let default = self.rows.converted(default, &argument.data_type())?;
+        let data_type = if data_type.is_numeric() { self.rows.column_type(&default)? } else { data_type };
+        let default = self.rows.stored_as(&default, data_type)?;
+        let mut call = self.call.clone();
+        if let FunctionArguments::List(list) = &mut call.args {
+            list.args[2] = FunctionArg::Unnamed(FunctionArgExpr::Expr(placeholder(0)));
+        }
+        Ok(Term::Native(Value { lossy_type, ..Context { operands: &[default], ..self.groups }.function(&call)? }))
+    }
+
     fn is_distinct(self) -> bool {
         matches!(&self.call.args, FunctionArguments::List(list) if list.duplicate_treatment == Some(DuplicateTreatment::Distinct))
     }
 
     /// The sum of integers has a wider type than they have.
     fn sum(self, value: Value) -> Result<Value> {
+        if is_numeric_type(&value.data_type) {
+            return self.exact_sum(value);
+        }
         let widened = match value.data_type {
             DataType::Int8 | DataType::Int16 | DataType::Int32 => DataType::Int64,
             DataType::Int64 => DataType::Decimal128(types::DECIMAL_PRECISION_MAX, 0),
@@ -128,13 +168,41 @@ impl Aggregation<'_> {
         self.native("sum", self.rows.cast(value, &widened)?)
     }
 
+    /// Adds numbers of varying scale. Their sum has the greatest of their scales.
+    fn exact_sum(self, value: Value) -> Result<Value> {
+        let mut operands = Vec::new();
+        let mut terms = Vec::new();
+        for (index, exponent) in (0_i32..).zip(PART_EXPONENTS) {
+            let part = self.rows.call(PART, vec![value.clone(), Value::literal(index.into())])?;
+            operands.push(self.native("sum", part)?);
+            terms.push(format!("${} * 1e{exponent}", operands.len()));
+        }
+        operands.push(self.native("max", computed("scale($1)", vec![value], &DataType::Int32)?)?);
+        computed(&format!("round({}, ${})", terms.join(" + "), operands.len()), operands, &numeric_type())
+    }
+
+    /// Computes an aggregate with DISTINCT from the array of its exact numbers.
+    fn of_distinct(self, name: &str, value: Value) -> Result<Term> {
+        let texts = self.native("array_agg", converted(value, &DataType::Utf8)?)?;
+        self.groups.call(OF_DISTINCT, vec![Value::literal(ScalarValue::from(name)), texts]).map(Term::Native)
+    }
+
+    /// Binds `min` or `max` of numbers of varying scale. The text of each number follows its key.
+    fn extreme(self, name: &str, value: Value) -> Result<Term> {
+        let keyed = computed("$1 || ' ' || $2::text", vec![key(value.clone())?, value], &DataType::Utf8)?;
+        computed("split_part($1, ' ', 2)::numeric", vec![self.native(name, keyed)?], &numeric_type()).map(Term::Native)
+    }
+
     /// Binds `sum`, `avg`, `min` or `max`.
     fn summary(self, name: &str, argument: &Term) -> Result<Term> {
         let value = self.rows.stored(argument)?;
+        let is_numeric = is_numeric_type(&value.data_type);
         match name {
+            "min" | "max" if is_numeric => self.extreme(name, value),
+            _ if is_numeric && self.is_distinct() => self.of_distinct(name, value),
             _ if matches!(value.data_type, DataType::Duration(_)) => self.interval_summary(name, argument, value),
             "sum" => self.sum(value).map(Term::Native),
-            "avg" if types::is_exact(&value.data_type) => {
+            "avg" if is_numeric || types::is_exact(&value.data_type) => {
                 self.groups.formula("$1::numeric / $2", [self.sum(value.clone())?, self.native("count", value)?])
             }
             "avg" => self.native(name, self.in_double_precision(value)?).map(Term::Native),
@@ -172,6 +240,11 @@ impl Aggregation<'_> {
 
     /// Binds a variance or a standard deviation.
     fn dispersion(self, name: &str, value: Value) -> Result<Term> {
+        if self.rows.rules == Rules::Postgres
+            && (is_numeric_type(&value.data_type) || types::is_exact(&value.data_type))
+        {
+            return self.exact_dispersion(name, value);
+        }
         let scale = types::decimal_of(&value.data_type).map(|(_, scale)| scale);
         // Distinct numbers can have equal squares.
         if self.is_distinct() || scale.is_none_or(|scale| scale > SQUARED_SCALE_MAX) {
@@ -187,6 +260,24 @@ impl Aggregation<'_> {
         let variance = if name.ends_with("_pop") { POPULATION_VARIANCE } else { SAMPLE_VARIANCE };
         self.groups
             .formula(&if name.starts_with("stddev") { format!("sqrt({variance})") } else { variance.to_owned() }, sums)
+    }
+
+    /// Binds a variance or a standard deviation of exact numbers, with all of PostgreSQL's digits.
+    fn exact_dispersion(self, name: &str, value: Value) -> Result<Term> {
+        // Distinct numbers can have equal squares.
+        if self.is_distinct() {
+            return self.of_distinct(name, value);
+        }
+        let square = match types::decimal_of(&value.data_type) {
+            Some((..=SQUARED_DIGITS_MAX, _)) => {
+                self.rows.stored(&self.rows.formula("$1::numeric * $1", [value.clone()])?)
+            }
+            _ => computed("$1::numeric * $1", vec![value.clone()], &numeric_type()),
+        };
+        let sums = vec![self.native("count", value.clone())?, self.sum(value)?, self.sum(square?)?];
+        let variance = if name.ends_with("_pop") { POPULATION_VARIANCE } else { SAMPLE_VARIANCE };
+        let result = if name.starts_with("stddev") { EXACT_DEVIATION } else { EXACT_VARIANCE };
+        self.groups.formula(result, [computed(variance, sums, &numeric_type())?])
     }
 
     /// Binds `array_agg`. With DISTINCT, PostgreSQL keeps one NULL, whereas the operators drop it.

@@ -5,13 +5,15 @@ use sqlparser::ast::{self, DataType, Expr};
 use crate::syntax::clauses::arguments;
 
 /// The names that the parser gives to the calls.
-pub(super) const FUNCTIONS: [&str; 5] = ["$json_array", "$json_exists", "$json_object", "$json_query", "$json_value"];
+pub(super) const FUNCTIONS: [&str; 6] =
+    ["$is_json", "$json_array", "$json_exists", "$json_object", "$json_query", "$json_value"];
 
 /// Returns the text of an expression, if it is a call of one of the [`FUNCTIONS`].
 pub(super) fn standard_text(expr: &Expr) -> Option<String> {
     let Expr::Function(call) = expr else { return None };
     let name = call.name.to_string();
     let clauses = match (name.as_str(), arguments(call).as_slice()) {
+        ("$is_json", [document, kind]) => return Some(format!("(({document}) IS JSON {})", words(kind)?)),
         ("$json_array", [on_null, elements @ ..]) => {
             list(elements.iter().map(ToString::to_string).collect(), words(on_null)?)
         }

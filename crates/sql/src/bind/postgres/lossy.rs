@@ -34,11 +34,6 @@ pub(crate) fn check_comparable(lossy_type: Option<Scalar>, at: Location) -> Resu
     Err(unsupported(at, what, "Cast them to text or to a number. For a field of JSON, use ->> instead of ->."))
 }
 
-/// Rejects comparing two stored values natively if PostgreSQL would compare them otherwise.
-pub(crate) fn check_matchable(sides: [&Value; 2], at: Location) -> Result<()> {
-    check_comparable(common_lossy_type(sides.map(|side| (&side.data_type, side.lossy_type)), at)?, at)
-}
-
 /// Returns the lossy type of a column of `UNION` or `VALUES`, from the types and lossy types of its parts.
 pub(crate) fn common_lossy_type<'a>(
     parts: impl IntoIterator<Item = (&'a DataType, Option<Scalar>)>,

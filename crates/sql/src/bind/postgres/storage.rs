@@ -1,17 +1,18 @@
 //! Converts terms to expressions of the job, whose values must fit its columns.
 //!
-//! A `numeric` gets a fixed scale, an `interval` a fixed length, and a type that Arrow lacks its text format.
+//! A `numeric` becomes a decimal if its scale has a bound, an `interval` gets a fixed length, and a type that Arrow lacks
+//! its text format.
 
 use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 use datafusion::prelude::Expr;
 use sqlparser::ast;
 use weir_functions::postgres::PostgresExpression;
 use weir_functions::{failure, types};
-use weir_pg_sql::plan::{self, ExprKind};
-use weir_pg_sql::scale::expression_modifier;
-use weir_pg_types::arrow::arrow_type;
+use weir_pg_sql::plan::{self, ExprKind, Node};
+use weir_pg_sql::scale::{expression_modifier, has_bounded_scale};
+use weir_pg_types::arrow::{DECIMAL_DIGITS_MAX, arrow_type, contains_numeric_type, with_decimals, with_numerics};
 use weir_pg_types::time::Interval;
-use weir_pg_types::{Datum, Type};
+use weir_pg_types::{Datum, Modifier, Type};
 use weir_sql_visit::SyntaxTree;
 use weir_types::Result;
 
@@ -20,6 +21,7 @@ use super::term::{Fragment, Term, cast, placeholder};
 use crate::bind::{Context, Value};
 use crate::error::{invalid, placed, unsupported};
 use crate::relations::internal;
+use crate::syntax::dialect::Rules;
 
 /// The functions whose intervals have no months unless their arguments have.
 const DAY_TIME_FUNCTIONS: [&str; 9] =
@@ -36,7 +38,8 @@ impl Context<'_> {
         });
         let text = syntax.to_string();
         let operand_types = operands.iter().map(|operand| operand.data_type.clone()).collect();
-        PostgresExpression { text, time_zone: self.time_zone.to_owned(), operand_types }
+        let has_library = self.rules == Rules::Postgres;
+        PostgresExpression { text, time_zone: self.time_zone.to_owned(), operand_types, has_library }
     }
 
     pub(super) fn stored(self, term: &Term) -> Result<Value> {
@@ -45,6 +48,17 @@ impl Context<'_> {
             Term::Literal(literal) => self.value(literal),
             Term::Text(fragment) => self.stored_fragment(fragment),
         }
+    }
+
+    /// Like [`Self::stored`], but with a decimal for each `numeric`.
+    pub(super) fn rounded_for_flink(self, term: &Term) -> Result<Value> {
+        if let Term::Text(fragment) = term {
+            let value = self.stored_as(fragment, self.fixed_type(fragment)?)?;
+            return Ok(Value { lossy_type: self.lossy_type(fragment)?, ..value });
+        }
+        let value = self.stored(term)?;
+        let target = with_decimals(&value.data_type);
+        self.cast(value, &target)
     }
 
     pub(super) fn stored_fragment(self, fragment: &Fragment) -> Result<Value> {
@@ -64,6 +78,13 @@ impl Context<'_> {
 
     /// Returns the type of the column that holds the values of a fragment.
     pub(super) fn column_type(self, fragment: &Fragment) -> Result<DataType> {
+        let data_type = self.fixed_type(fragment)?;
+        let keeps_all_digits = self.rules == Rules::Postgres && !fits_decimals(fragment);
+        Ok(if keeps_all_digits { with_numerics(&data_type) } else { data_type })
+    }
+
+    /// Like [`Self::column_type`], but with one scale for all numbers.
+    fn fixed_type(self, fragment: &Fragment) -> Result<DataType> {
         let Fragment { operands, plan, .. } = fragment;
         let data_type = match self.constant_interval(fragment)? {
             Some(Interval { months: 0, microseconds, .. }) if microseconds % 1000 == 0 => {
@@ -94,6 +115,20 @@ impl Context<'_> {
     /// Casts a term to a type, without a modifier.
     pub(super) fn converted(self, term: &Term, target: &Type) -> Result<Fragment> {
         self.fused(&cast(placeholder(0), target), std::slice::from_ref(term))
+    }
+}
+
+/// Returns whether no number in the value of a fragment is rounded by its [`Context::fixed_type`].
+fn fits_decimals(Fragment { operands, plan, .. }: &Fragment) -> bool {
+    let digits_max = u16::from(DECIMAL_DIGITS_MAX);
+    match plan.modifier {
+        Some(Modifier::Decimal(digits, scale)) => digits <= digits_max && scale.unsigned_abs() <= digits_max,
+        _ if plan.data_type.element().unwrap_or(&plan.data_type).scalar().is_some() => has_bounded_scale(plan),
+        // The fields of a row have no modifiers, so any part of the expression may be one of them.
+        _ => {
+            !operands.iter().any(|operand| contains_numeric_type(&operand.data_type))
+                && !Node::Expr(plan).contains(&|node| matches!(node, Node::Expr(part) if !has_bounded_scale(part)))
+        }
     }
 }
 
@@ -128,6 +163,10 @@ fn is_storable(data_type: &DataType) -> bool {
 
 /// Returns the type of a column of `UNION` or `VALUES`. Unlike Flink's rule, it never drops fractional digits.
 pub(crate) fn common_type(left: &DataType, right: &DataType) -> Option<DataType> {
+    if contains_numeric_type(left) || contains_numeric_type(right) {
+        let common = types::common(&with_decimals(left), &with_decimals(right))?;
+        return Some(with_numerics(&common));
+    }
     let scale = |data_type| types::decimal_of(data_type).map_or(0, |(_, scale)| scale);
     Some(match types::common(left, right)? {
         DataType::Decimal128(precision, _) => DataType::Decimal128(precision, scale(left).max(scale(right))),

@@ -61,10 +61,12 @@ impl JoinCondition {
 }
 
 /// Returns a table's columns as expressions over its source, which makes only the calls that its watermark depends on.
-pub(crate) fn table_columns(table: &Table) -> Vec<Expr> {
+/// In a group, the source leaves out every other column that can fail too, so that a failure affects only its readers.
+pub(crate) fn table_columns(table: &Table, is_group: bool) -> Vec<Expr> {
+    let is_deferred = |expr: &Expr| has_user_calls(expr) || (is_group && can_fail(expr) && !expr.is_volatile());
     let of_source = watermark_columns(table);
     let expr = |(index, origin): (usize, &Origin)| match origin {
-        Origin::Computed(expr) if has_user_calls(expr) && !of_source.contains(&index) => source_column(table, expr),
+        Origin::Computed(expr) if is_deferred(expr) && !of_source.contains(&index) => source_column(table, expr),
         _ => column(index),
     };
     table.origins.iter().enumerate().map(expr).collect()

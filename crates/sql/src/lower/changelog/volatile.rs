@@ -149,6 +149,8 @@ impl VolatileColumns {
                 Some(operands.moved(|read| position(&join.output, first + read)))
             }
             NodeKind::TemporalFilter { .. } => self.of_input(&node.inputs, 0, column),
+            // The user's rows say what is retracted.
+            NodeKind::Conversion(_) => None,
             // These retract the rows that they have in state.
             NodeKind::Window(_)
             | NodeKind::Group(_)

@@ -131,7 +131,9 @@ impl<'a> KeyFlow<'a> {
             let target = match &node.kind {
                 NodeKind::Group(_) if is_table => Target::KeylessTable,
                 NodeKind::Sink(sink) if sink.is_keyed() || sink.table.is_materialized() => Target::KeyedTable,
-                NodeKind::Group(_) | NodeKind::Window(_) | NodeKind::Pattern(_) => Target::None,
+                NodeKind::Group(_) | NodeKind::Window(_) | NodeKind::Pattern(_) | NodeKind::Conversion(_) => {
+                    Target::None
+                }
                 _ => targets[index],
             };
             if matches!(node.kind, NodeKind::Sink(_)) {

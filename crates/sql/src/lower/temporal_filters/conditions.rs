@@ -238,7 +238,12 @@ impl<'a> ClockConditions<'a> {
         let operand_types =
             operands.iter().map(|operand| operand.get_type(&self.schema).ok()).collect::<Option<_>>()?;
         let trends = operands.iter().map(|operand| self.trend(operand)).collect::<Option<Vec<_>>>()?;
-        let expression = PostgresExpression { text: text.to_owned(), time_zone: time_zone.to_owned(), operand_types };
+        let expression = PostgresExpression {
+            text: text.to_owned(),
+            time_zone: time_zone.to_owned(),
+            operand_types,
+            has_library: true,
+        };
         Trend::of_postgres(&expression.bind().ok()?, &trends)
     }
 

@@ -1,7 +1,7 @@
 //! Determines how the nodes after a calc would cope with the changes that time causes.
 
 use weir_types::changelog::Takes;
-use weir_types::graph::{OverMode, TimeBounds};
+use weir_types::graph::{ChangeConversion, OverMode, TimeBounds};
 
 use super::split::SplitCalc;
 use crate::lower::changelog::RowIdentity;
@@ -39,7 +39,9 @@ pub(super) fn first_order_observer(nodes: &[Node], index: usize) -> Option<usize
 /// Returns a node that would reject the changes that time causes, or drop them as late.
 pub(super) fn first_intolerant_consumer(nodes: &[Node], index: usize) -> Option<usize> {
     let is_append_only = !RowIdentity::of(nodes, index).is_updating;
-    downstream(nodes, index, |_| true).into_iter().find(|consumer| match &nodes[*consumer].kind {
+    // After `TO_CHANGELOG`, every change is an insert.
+    let passes_changes = |kind: &NodeKind| !matches!(kind, NodeKind::Conversion(ChangeConversion::ToRows { .. }));
+    downstream(nodes, index, passes_changes).into_iter().find(|consumer| match &nodes[*consumer].kind {
         NodeKind::Window(_) | NodeKind::Pattern(_) => true,
         NodeKind::Group(group) => {
             group.window_end.is_some()
@@ -55,6 +57,7 @@ pub(super) fn first_intolerant_consumer(nodes: &[Node], index: usize) -> Option<
             SplitCalc::of(nodes, *consumer).is_ok_and(|split| split.has_volatile_values())
                 && !RowIdentity::of(nodes, *consumer).is_updating
         }
+        NodeKind::Conversion(conversion) => matches!(conversion, ChangeConversion::FromRows { .. }),
         NodeKind::Source(_) | NodeKind::Call(_) | NodeKind::TemporalFilter { .. } => false,
     })
 }

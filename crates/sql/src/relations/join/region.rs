@@ -155,7 +155,7 @@ pub(crate) fn members(set: Set) -> impl Iterator<Item = usize> {
 fn first_table(mut rel: &Rel) -> &str {
     loop {
         match (&rel.kind, rel.inputs().first()) {
-            (Kind::Scan(table), _) => return &table.name,
+            (Kind::Scan(table), _) => return table.lasting_name(),
             (_, Some(input)) => rel = input,
             (_, None) => return "",
         }

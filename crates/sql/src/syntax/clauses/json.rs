@@ -172,6 +172,40 @@ pub(super) fn json_arrayagg(parser: &mut Parser, span: Span) -> Parsed {
     Ok(concat(text("[", span), concat(call("ARRAY_JOIN", span, joined), text("]", span))))
 }
 
+/// Parses `JSON_ARRAYAGG` or `JSON_OBJECTAGG`, if one is next, as `$json_arrayagg(aggregate, value)` or
+/// `$json_objectagg(aggregate, value)`. The aggregate is one of PostgreSQL's, and the value determines the result's type.
+pub(in crate::syntax) fn postgres_json_aggregate(parser: &mut Parser) -> Option<Parsed> {
+    let is_array = is_word(parser.peek_token_ref(), "JSON_ARRAYAGG");
+    let is_aggregate = is_array || is_word(parser.peek_token_ref(), "JSON_OBJECTAGG");
+    if !is_aggregate || parser.peek_nth_token_ref(1).token != Token::LParen {
+        return None;
+    }
+    let span = parser.next_token().span;
+    parser.advance_token();
+    let mut parse = || {
+        let (key, value) =
+            if is_array { (None, parser.parse_expr()?) } else { json_member(parser).map(|it| (Some(it.0), it.1))? };
+        let is_ordered = is_array && words(parser, &["ORDER", "BY"]);
+        let order = is_ordered.then(|| parser.parse_comma_separated(Parser::parse_order_by_expr)).transpose()?;
+        let Some(nulls) = on_null(parser)? else { return parser.expected_ref(")", parser.peek_token_ref()) };
+        let strict = if nulls == "ABSENT" || (is_array && nulls.is_empty()) { "_strict" } else { "" };
+        let (wrapper, name) =
+            if is_array { ("$json_arrayagg", "json_agg") } else { ("$json_objectagg", "json_object_agg") };
+        let mut aggregate = call(&format!("{name}{strict}"), span, key.into_iter().chain([value.clone()]).collect());
+        if let Expr::Function(ast::Function { args: ast::FunctionArguments::List(list), filter, .. }) = &mut aggregate {
+            list.clauses.extend(order.map(ast::FunctionArgumentClause::OrderBy));
+            if parser.peek_nth_token_ref(1).token == Token::LParen && words(parser, &["FILTER"]) {
+                parser.advance_token();
+                expect(parser, &["WHERE"])?;
+                *filter = Some(Box::new(parser.parse_expr()?));
+                parser.expect_token(&Token::RParen)?;
+            }
+        }
+        Ok(call(wrapper, span, vec![aggregate, value]))
+    };
+    Some(parse())
+}
+
 pub(super) fn json_array(parser: &mut Parser, span: Span) -> Parsed {
     let args = members(parser, span, "ABSENT", |parser| Ok(vec![parser.parse_expr()?]))?;
     Ok(call("$json_array", span, args))

@@ -73,7 +73,7 @@ INSERT INTO out SELECT a, b FROM t UNION BY NAME SELECT a, b FROM t;
 CREATE TABLE files (a INT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
 INSERT INTO files SELECT a FROM t EXCEPT SELECT a + 1 FROM t;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming delete changes which is produced by node GroupAggregate(groupBy=[a])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 "##);
 }
 
@@ -161,7 +161,7 @@ INSERT INTO out SELECT t.a, u.b FROM t ASOF JOIN t AS u MATCH_CONDITION (t.ts >=
 CREATE TABLE files (a INT) WITH ('connector' = 'filesystem', 'path' = '/y', 'format' = 'json');
 INSERT INTO files SELECT t.a FROM t LEFT JOIN t AS u ON t.a = u.a;
     INVALID_SQL: line 4, column 13: table sink files doesn't support consuming delete changes which is produced by node Join(joinType=[LeftJoin])
-    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To write only the final result, SET 'execution.runtime-mode' = 'batch'.
+    hint: Aggregate over a window, or write upserts (a PRIMARY KEY with upsert-kafka, or with 'changelog.mode' = 'upsert' on a stream), or use 'format' = 'debezium-json'. To append each change as a row with a column op, select from TO_CHANGELOG((SELECT …)). To write only the final result, SET 'execution.runtime-mode' = 'batch'.
 INSERT INTO out SELECT t.a, u.b FROM t JOIN (SELECT a, MAX(b) AS b FROM t GROUP BY a) AS u FOR SYSTEM_TIME AS OF t.ts ON t.a = u.a;
     INVALID_SQL: line 3, column 96: expected: one of UPDATE or SHARE, found: SYSTEM_TIME
     hint: FOR SYSTEM_TIME AS OF must follow a table or view name: use CREATE VIEW for the subquery.

@@ -32,7 +32,7 @@ INSERT INTO out SELECT a, DATE_FORMAT(ts, 'yyyy-jj') FROM t;
     hint: Use a Java date-time pattern: 'yyyy-MM-dd HH:mm:ss'.
 INSERT INTO out SELECT a, TO_TIMESTAMP(b, 'YYYY-MM') FROM t;
     INVALID_SQL: line 3, column 43: the pattern 'YYYY-MM' has the letter Y, which is not supported for parsing
-    hint: Use a Java date-time pattern: 'yyyy-MM-dd HH:mm:ss'.
+    hint: Use a Java date-time pattern: 'yyyy-MM'.
 INSERT INTO out SELECT a, JSON_VALUE(b, '$.a[x]') FROM t;
     INVALID_SQL: line 3, column 41: '$.a[x]' is not a JSON path: [x] is not an index, a quoted name or [*]
     hint: Example paths: '$.a.b[0]', '$[''a key'']', 'lax $.list[*].name'.

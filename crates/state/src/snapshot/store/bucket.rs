@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -39,8 +39,28 @@ pub struct BucketDirectory {
     storage: Storage,
     location: Location,
     uploads: Arc<Mutex<Uploads>>,
-    /// The prefetched ranges of files that have not been opened yet.
-    prefetched: Mutex<BTreeMap<String, ReadAhead>>,
+    prefetched: Mutex<Prefetched>,
+}
+
+/// The prefetched ranges of each object. All handles of an object share them, because a pack is opened once per file.
+#[derive(Default)]
+struct Prefetched {
+    unopened: BTreeMap<String, Arc<ReadAhead>>,
+    opened: BTreeMap<String, Weak<ReadAhead>>,
+}
+
+impl Prefetched {
+    fn announce(&mut self, file: &str) -> &ReadAhead {
+        let opened = || self.opened.get(file).and_then(Weak::upgrade).unwrap_or_default();
+        self.unopened.entry(file.to_owned()).or_insert_with(opened)
+    }
+
+    fn open(&mut self, file: &str) -> Arc<ReadAhead> {
+        let ahead = self.unopened.remove(file).unwrap_or_default();
+        self.opened.retain(|_, ahead| ahead.strong_count() > 0);
+        self.opened.insert(file.to_owned(), Arc::downgrade(&ahead));
+        ahead
+    }
 }
 
 #[derive(Default)]
@@ -134,13 +154,13 @@ impl SnapshotStore for BucketDirectory {
     fn prefetch(&self, file: &str, range: Range<u64>) {
         let Ok(object) = self.object(file) else { return };
         self.wait_for_uploads();
-        lock(&self.prefetched).entry(file.to_owned()).or_default().start(&self.storage, &object, range);
+        lock(&self.prefetched).announce(file).start(&self.storage, &object, range);
     }
 
     fn open(&self, file: &str) -> Result<Box<dyn StoredFile>> {
         let object = self.object(file)?;
         self.flush()?;
-        let ahead = lock(&self.prefetched).remove(file).unwrap_or_default();
+        let ahead = lock(&self.prefetched).open(file);
         let len = match ahead.object_len().map_err(|error| read_error(&object, error))? {
             Some(len) => len,
             None => self.storage.stat(&object).map_err(unavailable)?.ok_or_else(|| missing_file(&object))?.bytes,
@@ -234,7 +254,7 @@ struct StoredObject {
     storage: Storage,
     object: Location,
     len: u64,
-    ahead: ReadAhead,
+    ahead: Arc<ReadAhead>,
 }
 
 impl StoredFile for StoredObject {

@@ -262,6 +262,11 @@ impl KeyTable {
         slots.iter().for_each(|&slot| self.changes.mark(slot));
     }
 
+    /// Withdraws the marks of rows that have just been restored, because the checkpoint's files have them already.
+    pub fn unmark(&mut self, slots: &[u32]) {
+        slots.iter().for_each(|&slot| self.changes.unmark(slot));
+    }
+
     /// Removes the key in `slot`, records a tombstone for it, and frees the slot for reuse.
     ///
     /// # Errors

@@ -72,8 +72,9 @@ impl Find for PackedColumn {
 pub struct FrozenRows {
     pub(super) packed: FrozenPacked,
     pub(super) owners: FrozenPages<u32>,
-    /// The rows' sequence numbers, or `None` if each row's number is its slot.
+    /// The rows' sequence numbers, or `None` if each row's number is its slot plus `first_number`.
     pub(super) numbers: Option<FrozenPages<i64>>,
+    pub(super) first_number: i64,
     /// Slots without a row.
     pub(super) vacant: Arc<Bits>,
     pub(super) len: usize,
@@ -119,8 +120,13 @@ impl FrozenRows {
         }
         if let Some(field) = &fields.number {
             let numbers = rows.numbers.clone();
+            let first_number = rows.first_number;
             let number = word_column(DataType::Int64, move |row| {
-                Some(numbers.as_ref().map_or(row.slot.into(), |numbers| *numbers.get(row.slot)))
+                Some(
+                    numbers
+                        .as_ref()
+                        .map_or(first_number.saturating_add(row.slot.into()), |numbers| *numbers.get(row.slot)),
+                )
             });
             table = table.with_column(field.clone(), number);
         }

@@ -4,7 +4,6 @@
 //! of all earlier rows. In snapshots, the key and the sequence number identify a row.
 
 use std::hint::black_box;
-use std::mem;
 use std::sync::Arc;
 
 use weir_types::Result;
@@ -26,6 +25,9 @@ pub struct RowTable {
     owners: Pages<u32>,
     /// The rows' sequence numbers, or `None` if each row's number is its slot.
     numbers: Option<Pages<i64>>,
+    /// For an append-only table: a number above those of all restored rows, which have lost their own. Checkpoints add
+    /// it to each slot, so that new rows do not replace the restored ones.
+    first_number: i64,
     free: Free,
     changes: Changes,
     /// The keys and sequence numbers of the rows that were removed since the last completed checkpoint.
@@ -45,6 +47,7 @@ impl RowTable {
             packed: PackedRows::new(values),
             owners: Pages::new(),
             numbers: Some(Pages::new()),
+            first_number: 0,
             free: Free::default(),
             changes: Changes::default(),
             tombstones: None,
@@ -130,15 +133,34 @@ impl RowTable {
     /// # Errors
     /// `UNSUPPORTED` beyond 2³² rows and for a row of more than 4 GiB.
     pub fn insert(&mut self, owner: u32, values: &[Values], row: usize) -> Result<u32> {
-        self.restore(owner, self.next_number, values, row)
+        self.insert_numbered(owner, self.next_number, values, row)
     }
 
-    /// Adds a row that already has a sequence number. The row keeps that number unless the table is
-    /// [append-only](RowTable::growing).
+    /// Like [`RowTable::insert`], for a row that takes over the sequence number of a removed row.
+    ///
+    /// # Errors
+    /// Same as [`RowTable::insert`].
+    pub fn insert_numbered(&mut self, owner: u32, number: i64, values: &[Values], row: usize) -> Result<u32> {
+        let slot = self.add(owner, number, values, row)?;
+        self.changes.mark(slot);
+        Ok(slot)
+    }
+
+    /// Adds a row from a snapshot, which does not count as a change. The row keeps its sequence number unless the table
+    /// is [append-only](RowTable::growing).
     ///
     /// # Errors
     /// Same as [`RowTable::insert`].
     pub fn restore(&mut self, owner: u32, number: i64, values: &[Values], row: usize) -> Result<u32> {
+        let following = number.saturating_add(1);
+        self.unfrozen = self.unfrozen.max(following);
+        if self.numbers.is_none() {
+            self.first_number = self.first_number.max(following);
+        }
+        self.add(owner, number, values, row)
+    }
+
+    fn add(&mut self, owner: u32, number: i64, values: &[Values], row: usize) -> Result<u32> {
         let (slot, fresh) = next_slot(&mut self.free, self.owners.len())?;
         if fresh {
             self.owners.push(owner);
@@ -147,7 +169,7 @@ impl RowTable {
             self.assign(slot, owner, number);
         }
         self.packed.put(slot, values, row)?;
-        self.note_written(slot);
+        self.restart_ttl(slot);
         self.next_number = self.next_number.max(number.saturating_add(1));
         Ok(slot)
     }
@@ -160,7 +182,7 @@ impl RowTable {
         self.bury(slot, keys)?;
         self.assign(slot, owner, self.next_number);
         self.next_number += 1;
-        self.note_written(slot);
+        self.mark(slot);
         self.packed.put(slot, values, row)
     }
 
@@ -184,8 +206,7 @@ impl RowTable {
         }
     }
 
-    fn note_written(&mut self, slot: u32) {
-        self.changes.mark(slot);
+    fn restart_ttl(&mut self, slot: u32) {
         if let Some((expiry, now_ms)) = &mut self.expiry {
             expiry.touch(&[slot], *now_ms);
         }
@@ -205,26 +226,43 @@ impl RowTable {
 
     /// Records a tombstone for the row in `slot` if a snapshot may contain the row.
     fn bury(&mut self, slot: u32, keys: &KeyTable) -> Result<()> {
+        self.renumber();
         let number = self.number(slot);
         if number < self.unfrozen {
-            let empty = || Box::new(Tombstones::new(KeyTable::new(&self.tombstone_forms, 0)));
-            let mut tombstones = mem::take(&mut self.tombstones).unwrap_or_else(empty);
+            let mut tombstones = self.take_tombstones();
             tombstones.add(self.len(), |fresh| fresh.push_numbered(keys, *self.owners.get(slot), number))?;
             self.tombstones = Some(tombstones);
         }
         Ok(())
     }
 
+    fn take_tombstones(&mut self) -> Box<Tombstones> {
+        self.tombstones.take().unwrap_or_else(|| Box::new(Tombstones::new(KeyTable::new(&self.tombstone_forms, 0))))
+    }
+
+    /// Prepares for a change to an existing row. If its stored number is unknown, the table must be written in full.
+    #[inline]
+    fn renumber(&mut self) {
+        if self.first_number != 0 {
+            self.first_number = 0;
+            let mut tombstones = self.take_tombstones();
+            tombstones.give_up();
+            self.tombstones = Some(tombstones);
+        }
+    }
+
     /// Records a change to data that the operator keeps alongside a row. The next checkpoint writes the row, and its
     /// TTL restarts.
     #[inline]
     pub fn mark(&mut self, slot: u32) {
-        self.note_written(slot);
+        self.mark_without_ttl(slot);
+        self.restart_ttl(slot);
     }
 
     /// Like [`RowTable::mark`], but the row's TTL does not restart.
     #[inline]
     pub fn mark_without_ttl(&mut self, slot: u32) {
+        self.renumber();
         self.changes.mark(slot);
     }
 
@@ -293,12 +331,14 @@ impl RowTable {
         };
         if since == Since::Start {
             self.tombstones = None;
+            self.first_number = 0;
         }
         self.unfrozen = self.next_number;
         FrozenRows {
             packed: self.packed.freeze(memory),
             owners: self.owners.freeze(memory),
             numbers: self.numbers.as_mut().map(|numbers| numbers.freeze(memory)),
+            first_number: self.first_number,
             vacant: Arc::new(self.free.vacant.clone()),
             len: self.len(),
             changed: changed.filter(|_| all_known),

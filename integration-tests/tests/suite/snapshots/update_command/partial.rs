@@ -64,6 +64,69 @@ async fn the_history_of_a_new_union_operand_reaches_an_append_only_sink() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_union_operand_that_replaces_another_or_returns_loses_no_rows() {
+    let distinct = |other: &str| {
+        format!(
+            "CREATE TABLE {other} WITH ('stream' = 'test/{other}') LIKE input;
+             INSERT INTO appended SELECT DISTINCT k, v FROM (SELECT k, v FROM input UNION ALL SELECT k, v FROM {other});"
+        )
+    };
+    let mut job = UpdatedJob::start_with(&distinct("extra"), &["test/extra", "test/other"], &[(1, 1)]).await;
+    job.append_to("test/extra", &[(2, 2)]);
+    assert_eq!(job.new_output().await, ["+2=2"]);
+    job.assert_rejects(&distinct("other"), "would read the past rows of table other without writing their results");
+
+    job.update("INSERT INTO appended SELECT DISTINCT k, v FROM input;");
+    job.append_to("test/extra", &[(1, 1), (3, 3)]);
+    let rejected = job.cluster.weir(&["update", &job.id, "--rollback"]).stderr;
+    assert!(rejected.contains("the past rows of table extra") && rejected.contains("--from-now"), "{rejected}");
+    job.cluster.weir_json(&["update", &job.id, "--rollback", "--from-now"]);
+    assert_eq!(job.new_output().await, ["+3=3"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_begun_match_outlasts_other_conditions_of_its_pattern() {
+    let matches = |low: i64, high: i64, distance: i64| {
+        format!(
+            "INSERT INTO appended SELECT k, v FROM input MATCH_RECOGNIZE (PARTITION BY k ORDER BY t
+               MEASURES A.v * 100 + B.v AS v PATTERN (A B) DEFINE A AS A.v % 10 < {low}, B AS B.v % 10 > {high} AND B.v - A.v < {distance});"
+        )
+    };
+    // The rows of key 0 advance the watermark. The keys 2 and 3 have begun a match, and key 4 has not.
+    let rows = [(1, 1), (1, 6), (2, 12), (3, 12), (4, 14), (0, 15)];
+    let mut job = UpdatedJob::start(&matches(3, 5, 9), &rows).await;
+    job.assert_rejects(&matches(1, 7, 9), "--from-now");
+    assert_eq!(job.update_with(&matches(1, 7, 9), &["--from-now"]), ["kept", "partial", "partial"]);
+    job.append(&[(2, 16), (3, 18), (4, 18), (5, 20), (6, 21), (5, 28), (6, 28), (7, 30), (0, 35)]);
+    assert_eq!(job.next_output().await, ["+3=1218", "+5=2028"]);
+
+    job.update_with(&matches(1, 7, 20), &["--from-now"]);
+    job.append(&[(7, 49), (0, 55)]);
+    assert_eq!(job.next_output().await, ["+7=3049"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_waiting_rows_of_an_outer_interval_join_outlast_other_bounds() {
+    // Even times are on the left, and odd ones on the right. The rows of key 0 advance the watermark.
+    let join = |seconds: i64| {
+        format!(
+            "INSERT INTO appended SELECT l.k, l.v * 1000 + COALESCE(r.v, 0) FROM (SELECT * FROM input WHERE v % 2 = 0) l
+             LEFT JOIN (SELECT * FROM input WHERE v % 2 = 1) r ON l.k = r.k AND r.t BETWEEN l.t AND l.t + INTERVAL '{seconds}' SECOND;"
+        )
+    };
+    let mut job = UpdatedJob::start(&join(10), &[(1, 2), (2, 20), (3, 20), (4, 22), (4, 23), (0, 25)]).await;
+    job.assert_rejects(&join(30), "--from-now");
+    assert_eq!(job.update_with(&join(30), &["--from-now"]), ["kept", "partial", "partial"]);
+    // Key 1 has already been written without a partner.
+    job.append(&[(1, 27), (2, 45), (5, 60), (6, 70), (0, 73)]);
+    assert_eq!(job.next_output().await, ["+2=20045", "+3=20000"]);
+
+    job.update_with(&join(5), &["--from-now"]);
+    job.append(&[(6, 75), (5, 77), (0, 99)]);
+    assert_eq!(job.next_output().await, ["+5=60000", "+6=70075"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_second_declaration_of_a_counted_stream_is_rejected() {
     let job = UpdatedJob::start(SUMS, &[(1, 1), (1, 8)]).await;
     let union = "(SELECT k, v FROM input WHERE v >= 5 UNION ALL SELECT k, v FROM lesser WHERE v < 5)";

@@ -117,11 +117,13 @@ fn a_delete_whose_key_is_padding_is_rejected() {
 
 #[test]
 fn the_primary_key_counts_and_not_the_key_of_kafka_records() {
-    use weir_connector_kinds::formats::PRIMARY_KEY;
-    let prefixed = [(KEY_FIELDS, "k_id"), ("key.fields-prefix", "k_"), (PRIMARY_KEY, "k_id")];
-    for given in
-        [&prefixed[..], &[(KEY_FIELDS, "city"), (PRIMARY_KEY, "id")], &[(KEY_FIELDS, "city"), (PRIMARY_KEY, "")]]
-    {
+    use weir_types::connector::settings::SOURCE_KEY;
+    let prefixed = [(KEY_FIELDS, "k_id"), ("key.fields-prefix", "k_"), (SOURCE_KEY.key(), "k_id")];
+    for given in [
+        &prefixed[..],
+        &[(KEY_FIELDS, "city"), (SOURCE_KEY.key(), "id")],
+        &[(KEY_FIELDS, "city"), (SOURCE_KEY.key(), "")],
+    ] {
         assert_never_skipped(columns(&["amount"]), given, &[&delete(NULLS)], KEY_ONLY);
     }
 }

@@ -364,7 +364,9 @@ impl Inventory {
         if own.is_some_and(|own| own.status != Status::Unfinished) {
             return Ok(());
         }
-        let is_skipped = old.end().is_some_and(|end| self.state.skips(end));
+        let is_skipped = old.end().is_some_and(|end| {
+            if old.missing_since_ms.is_some() { self.state.tolerates_loss(end) } else { self.state.skips(end) }
+        });
         let is_gone_unread =
             old.offset == 0 && (old.missing_since_ms.is_some() || old.version == FileVersion::default());
         if matches!(old.status, Status::HasSplits | Status::Excerpt) || is_skipped || is_gone_unread {
@@ -380,7 +382,7 @@ impl Inventory {
     /// Checks that a replay can read all input that the old version, whose listing split is at `old`, has read.
     pub(super) fn check_replay(&self, old: &SplitPosition) -> Result<()> {
         let old = ListingState::of(old).unwrap_or_default();
-        if old.lost.is_none_or(|end| self.state.skips(end)) && !self.state.starts_within_resumed_file(&old) {
+        if old.lost.is_none_or(|end| self.state.tolerates_loss(end)) && !self.state.starts_within_resumed_file(&old) {
             return Ok(());
         }
         Err(Error::new(Code::FailedPrecondition, "a file has changed since the job found it")

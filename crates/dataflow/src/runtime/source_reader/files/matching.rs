@@ -82,6 +82,7 @@ impl<'a> Losses<'a> {
                 path: self.table.path(*id).to_owned(),
                 version,
                 can_resume: record.can_resume(),
+                missing_since_ms: record.missing_since_ms,
                 heir: heir.clone(),
             };
             (is_recent && !is_own).then(|| (*id, predecessor()))

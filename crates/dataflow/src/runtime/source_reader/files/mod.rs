@@ -22,6 +22,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use tokio::time::{Instant, sleep_until, timeout_at};
+use weir_operators::clock::Clock;
 use weir_state::memory::Memory;
 use weir_state::{FrozenTable, Since};
 use weir_types::event_time::{Alignment, EventClock, PeerTime};
@@ -30,12 +31,11 @@ use weir_types::ids::BarrierId;
 use weir_types::key_range::KeyRange;
 use weir_types::listing::ListingState;
 use weir_types::snapshot::SplitPosition;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::SourceReader;
 use super::split::{Split, Supply};
-use crate::clock::Clock;
 use crate::listing::{FileChange, FileLister, ListedFile, Listing};
 use crate::runtime::plan::SubtaskPlan;
 use crate::runtime::plausibility::plausible_until_ms;
@@ -390,7 +390,7 @@ impl SourceReader {
         let Some(files) = &mut self.files else { return Ok(()) };
         let warnings = self.source.warnings();
         match event {
-            ListingEvent::Failed(error) if files.is_monitored => {
+            ListingEvent::Failed(error) if files.is_monitored && error.code != Code::DuplicateOutput => {
                 files.schedule.on_failed(now);
                 let message = format!("new files of table {} are not read: {}", files.table_name, error.message);
                 warnings.inspect(|warnings| warnings.raise(LISTING_WARNING, Error { message, ..error }));
@@ -434,7 +434,7 @@ impl SourceReader {
             let start_ms = self.start_of(rows.clone())?;
             let start_ms = if start_ms <= plausible_until_ms() { start_ms } else { i64::MIN };
             self.files.iter_mut().for_each(|files| files.inventory.on_sample(file.id, start_ms));
-            self.source.assign_file(split, None);
+            self.source.files().into_iter().for_each(|files| files.assign_file(split, None));
             self.splits[split].finish();
         } else {
             self.splits[split].finish();
@@ -454,7 +454,8 @@ impl SourceReader {
             && let Some(file) = files.active.get_mut(&split)
         {
             file.is_sampling = false;
-            files.inventory.on_progress(file.id, &self.splits[split].position, self.source.opened_version(split));
+            let opened = self.source.files().and_then(|source| source.opened_version(split));
+            files.inventory.on_progress(file.id, &self.splits[split].position, opened);
         }
     }
 
@@ -506,7 +507,9 @@ impl SourceReader {
             None => self.splits.push(split),
         }
         let listed = ListedFile { path, version: record.version, identity: record.identity };
-        self.source.assign_file(index, Some((listed, record.offset)));
+        if let Some(source) = self.source.files() {
+            source.assign_file(index, Some((listed, record.offset)));
+        }
         if file.is_sampling {
             self.source.sample(index);
         }

@@ -9,13 +9,13 @@ use weir_state::frozen::{HashedRow, RowRef, Show};
 use weir_state::memory::{Memory, uncounted};
 
 use super::*;
-use crate::element::Watermark;
 use crate::fixtures::barrier;
-use crate::operator::Frozen;
 use crate::runtime::memory::{MemoryBudget, SnapshotAccount};
+use weir_operators::element::Watermark;
+use weir_operators::operator::Frozen;
 use weir_types::ids::{Attempt, ChainId, JobId, SubtaskIndex};
 
-fn subtask() -> SubtaskId {
+pub(super) fn subtask() -> SubtaskId {
     SubtaskId { job: JobId::new("job").unwrap(), chain: ChainId(1), index: SubtaskIndex(0), attempt: Attempt(1) }
 }
 
@@ -27,7 +27,7 @@ fn aligned(directory: &Path) -> AlignedBarrier {
     AlignedBarrier::at_source(Barrier { directory: directory.to_str().unwrap().to_owned(), ..barrier(1) })
 }
 
-fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
+pub(super) fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
     FrozenOperator {
         uid: "window".to_owned(),
         watermark: Watermark::MIN,
@@ -35,8 +35,9 @@ fn frozen(tables: Vec<FrozenTable>) -> FrozenOperator {
         state: Frozen::of(tables),
         prepared: None,
         splits: Vec::new(),
-        written_keys: Vec::new(),
+        written_keys: None,
         output_position: None,
+        failed_rows: Vec::new(),
         latest_window_end_ms: None,
         expired_before_ms: Default::default(),
         ttl_time_ms: None,
@@ -107,7 +108,8 @@ async fn files_are_deleted_if_the_snapshot_is_aborted_between_writing_and_acknow
     let draft = || {
         let writer = grants.begin(&subtask(), &barrier(1)).unwrap();
         let barrier = Barrier { directory: path.to_str().unwrap().to_owned(), ..barrier(1) };
-        Draft::new(Handle::current(), &barrier, LocalCopies::none(), Arc::default(), writer)
+        let destination = Destination::new(Handle::current(), &barrier, LocalCopies::none(), Arc::default(), writer);
+        Draft::new(destination, Arc::<Packer>::default().join(subtask()))
     };
     let deleted = draft();
     let written = write_first(&deleted).await;
@@ -210,7 +212,7 @@ fn keys(since: Since, memory: &Memory) -> weir_state::keys::FrozenKeys {
     table.freeze(since, memory)
 }
 
-fn shared(root: &Path) -> Vec<String> {
+pub(super) fn shared(root: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(root.join("shared")).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.sort_unstable();
@@ -230,7 +232,10 @@ async fn an_incremental_checkpoint_names_the_files_of_its_base_and_an_aborted_on
         }
         other => panic!("{other:?}"),
     };
-    let name = |number: u64| format!("chk-{number}+state-1-0-a1-o0-t.state.arrow");
+    let name = |number: u64| {
+        let pack = number - 1;
+        format!("chk-{number}+pack-1-0-a1-{pack}.state.pack")
+    };
 
     let (since, first) = checkpoint(&mut snapshots, &mut reports, root, 1, None).await;
     assert_eq!((since, rows(first)), (Since::Start, vec![(name(1), 100)]));
@@ -245,11 +250,13 @@ async fn an_incremental_checkpoint_names_the_files_of_its_base_and_an_aborted_on
     let grants = SnapshotGrants::unlimited();
     let writer = grants.begin(&subtask(), &barrier(4)).unwrap();
     let barrier = Barrier { directory: root.join("chk-4").to_str().unwrap().to_owned(), ..barrier(4) };
-    let draft = Draft::new(Handle::current(), &barrier, LocalCopies::none(), Arc::default(), writer);
+    let destination = Destination::new(Handle::current(), &barrier, LocalCopies::none(), Arc::default(), writer);
+    let draft = Draft::new(destination, Arc::<Packer>::default().join(subtask()));
     let tables = vec![FrozenTable::of_keys("t", &Arc::new(vec![keys(Since::Start, &uncounted())]))];
     let prefix = shared_path(&SnapshotId::new("chk-4").unwrap(), "x");
     let write = draft.write(move |store, wanted| write_increment(tables, &Runs::default(), store, &prefix, wanted));
     assert_eq!(write.await.unwrap().written.len(), 1);
+    draft.seal(Vec::new()).await.unwrap();
     assert_eq!(shared(root).len(), 3);
     drop(draft);
     while shared(root).len() > 2 {

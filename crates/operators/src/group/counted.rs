@@ -1,0 +1,403 @@
+//! Counts the occurrences of each value of a column in each group. `DISTINCT`, `MIN` and `MAX` need these counts when
+//! the input has retractions.
+//!
+//! Each value is a separate state row, identified by the group's key and the value, with one count per filter. A value
+//! is removed when all of its counts are zero or when its group is removed. `MIN` and `MAX` also keep the values of a
+//! group sorted; that order is not stored in snapshots.
+
+use std::collections::BTreeSet;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+
+use weir_state::keys::{KeyTable, KeyValue};
+use weir_state::pages::Pages;
+use weir_state::values::{Data, Form, Values};
+use weir_types::graph::AggregateFunction;
+use weir_types::{Error, Result};
+
+use crate::aggregate::accumulator::Accumulator;
+use crate::aggregate::chains::Chains;
+use crate::aggregate::distinct::entry_hash;
+use crate::aggregate::plan::{Plan, ValueSet};
+use crate::aggregate::summary::sortable_bits;
+use crate::aggregate::table::Input;
+
+/// The counted values of one [`ValueSet`].
+#[derive(Debug)]
+pub(super) struct Counted {
+    /// Keyed by the group's key, the value, and the hash of the group's key. Snapshots partition rows by that hash.
+    pub(super) entries: KeyTable,
+    /// For each filter of the set, the count of each entry.
+    pub(super) counts: Vec<Pages<i64>>,
+    /// The entries of each group.
+    chains: Chains,
+    /// For each filter of the set, the sorted values, or `None` if no MIN or MAX uses the filter.
+    orders: Vec<Option<Order>>,
+    scratch: Scratch,
+}
+
+/// Buffers that are reused across batches.
+#[derive(Debug, Default)]
+struct Scratch {
+    hashes: Vec<u64>,
+    rows: Vec<u32>,
+    slots: Vec<u32>,
+    entries: Vec<u32>,
+    /// The rows that added the first or removed the last occurrence of a value. `changed_slots` has their groups.
+    changed_rows: Vec<u32>,
+    changed_slots: Vec<u32>,
+    /// The entries whose count dropped to zero for some filter, as pairs of group slot and entry.
+    left: Vec<(u32, u32)>,
+}
+
+/// The values of all groups, sorted by group slot and then by value.
+#[derive(Debug)]
+enum Order {
+    Words { values: BTreeSet<(u32, i64)>, floats: bool },
+    Wides(BTreeSet<(u32, i128)>),
+    Bytes(BTreeSet<(u32, Arc<[u8]>)>),
+}
+
+/// Returns the key columns for looking up entries.
+fn entry_keys(input: &Input, values: &Values) -> Vec<Values> {
+    let hashes = Values { data: Data::Words(input.hashes.iter().map(|&hash| hash as i64).collect()), nulls: None };
+    input.keys.iter().chain([values, &hashes]).cloned().collect()
+}
+
+fn is_extreme(function: AggregateFunction) -> bool {
+    matches!(function, AggregateFunction::Min | AggregateFunction::Max)
+}
+
+impl Counted {
+    pub(super) fn new(plan: &Plan, set: &ValueSet) -> Result<Self> {
+        let form = Form::of(&set.value_type)?;
+        let own = [Form::of_key(&set.value_type)?, Form::Word];
+        let forms: Vec<Form> = plan.key_forms.iter().copied().chain(own).collect();
+        let order = |calls: &Vec<usize>| {
+            let wanted = calls.iter().any(|&call| is_extreme(plan.calls[call].fold.function));
+            wanted.then(|| Order::new(form))
+        };
+        Ok(Self {
+            entries: KeyTable::new(&forms, 0),
+            counts: set.filters.iter().map(|_| Pages::new()).collect(),
+            chains: Chains::default(),
+            orders: set.calls.iter().map(order).collect(),
+            scratch: Scratch::default(),
+        })
+    }
+
+    /// Applies `rows`, in order, to the groups in `slots`. Each row adds its value, or removes it if it is a
+    /// retraction. `retracted` is indexed by row of the batch.
+    pub(super) fn apply(
+        &mut self,
+        plan: &Plan,
+        set: usize,
+        input: &Input,
+        (rows, slots): (&[u32], &[u32]),
+        retracted: Option<&[bool]>,
+        accumulators: &mut [Accumulator],
+    ) -> Result<()> {
+        let (set, (values, hashes)) = (&plan.sets[set], &input.sets[set]);
+        self.choose(set, input, values, rows, slots);
+        self.find(&entry_keys(input, values), |row| entry_hash(hashes[row], input.hashes[row]))?;
+        let argument = &input.arguments[set.argument];
+        let is_gone = |row: u32| retracted.is_some_and(|retracted| retracted[row as usize]);
+        for (bit, filter) in set.filters.iter().enumerate() {
+            self.count(bit, |row| input.passes(*filter, row), is_gone);
+            let Scratch { changed_rows, changed_slots, .. } = &mut self.scratch;
+            if changed_rows.is_empty() {
+                continue;
+            }
+            if let Some(order) = &mut self.orders[bit] {
+                // In the order of the groups, consecutive changes visit the same nodes of the tree.
+                let mut changed: Vec<(u32, u32)> =
+                    changed_slots.iter().copied().zip(changed_rows.iter().copied()).collect();
+                changed.sort_unstable_by_key(|&(slot, row)| u64::from(slot) << u32::BITS | u64::from(row));
+                changed.into_iter().for_each(|(slot, row)| order.change(slot, values, row as usize, is_gone(row)));
+            }
+            let (extremes, sums): (Vec<usize>, Vec<usize>) =
+                set.calls[bit].iter().partition(|&&call| is_extreme(plan.calls[call].fold.function));
+            for call in sums {
+                let fold = plan.calls[call].fold;
+                let accumulator = &mut accumulators[call];
+                match retracted {
+                    None => accumulator.update(fold, Some(argument), changed_rows, changed_slots)?,
+                    Some(gone) => accumulator.change(fold, Some(argument), changed_rows, changed_slots, gone)?,
+                }
+            }
+            changed_slots.sort_unstable();
+            changed_slots.dedup();
+            for call in extremes {
+                if let Some(order) = &self.orders[bit] {
+                    let least = plan.calls[call].fold.function == AggregateFunction::Min;
+                    order.write(changed_slots, least, &mut accumulators[call])?;
+                }
+            }
+        }
+        self.sweep()
+    }
+
+    /// Selects the rows that have a non-null value and pass at least one filter.
+    fn choose(&mut self, set: &ValueSet, input: &Input, values: &Values, rows: &[u32], slots: &[u32]) {
+        let Scratch { rows: chosen_rows, slots: chosen_slots, .. } = &mut self.scratch;
+        chosen_rows.clear();
+        chosen_slots.clear();
+        for (&row, &slot) in rows.iter().zip(slots) {
+            let counts = || set.filters.iter().any(|filter| input.passes(*filter, row));
+            if !values.is_null(row as usize) && counts() {
+                chosen_rows.push(row);
+                chosen_slots.push(slot);
+            }
+        }
+    }
+
+    /// Finds or creates the entries of the selected rows.
+    fn find(&mut self, keys: &[Values], hash: impl Fn(usize) -> u64) -> Result<()> {
+        let Scratch { hashes, rows, entries, .. } = &mut self.scratch;
+        hashes.clear();
+        let last = rows.last().map_or(0, |&row| row as usize + 1);
+        hashes.extend((0..last).map(hash));
+        self.entries.lookup_or_insert(hashes, keys, rows, entries)?;
+        self.entries.mark(entries);
+        let slots = self.entries.slots();
+        self.counts.iter_mut().for_each(|counts| counts.grow(slots, &0));
+        Ok(())
+    }
+
+    /// Updates the selected entries' counts for one filter, and collects the rows that add the first or remove the last
+    /// occurrence of a value. Retractions of absent values are ignored.
+    fn count(&mut self, bit: usize, passes: impl Fn(u32) -> bool, is_gone: impl Fn(u32) -> bool) {
+        let Scratch { rows, slots, entries, changed_rows, changed_slots, left, .. } = &mut self.scratch;
+        changed_rows.clear();
+        changed_slots.clear();
+        let counts = &mut self.counts[bit];
+        for ((&row, &slot), &entry) in rows.iter().zip(slots.iter()).zip(entries.iter()) {
+            if !passes(row) {
+                continue;
+            }
+            let count = counts.get_mut(entry);
+            let gone = is_gone(row);
+            let before = *count;
+            *count = if gone { (before - 1).max(0) } else { before + 1 };
+            if gone && *count == 0 {
+                left.push((slot, entry));
+            }
+            if (before > 0) == (*count > 0) {
+                continue;
+            }
+            changed_rows.push(row);
+            changed_slots.push(slot);
+            if !gone && !self.chains.holds(slot, entry) {
+                self.chains.push(slot, entry);
+            }
+        }
+    }
+
+    /// Removes the entries whose counts have all dropped to zero.
+    fn sweep(&mut self) -> Result<()> {
+        let left = &mut self.scratch.left;
+        left.sort_unstable();
+        left.dedup();
+        left.retain(|&(_, entry)| self.counts.iter().all(|counts| *counts.get(entry) <= 0));
+        for &(slot, entry) in left.iter() {
+            if self.chains.holds(slot, entry) {
+                self.chains.remove(slot, entry);
+            }
+        }
+        self.entries.remove_all(&left.drain(..).map(|(_, entry)| entry).collect::<Vec<_>>())
+    }
+
+    /// Restores `rows` of a snapshot into the groups in `slots`. `counts` has one column per filter.
+    pub(super) fn restore(
+        &mut self,
+        input: &Input,
+        values: &Values,
+        counts: &[Values],
+        (rows, slots): (&[u32], &[u32]),
+    ) -> Result<()> {
+        let mut hashes = Vec::new();
+        weir_state::key_hash::hash_values(std::slice::from_ref(values), input.hashes.len(), &mut hashes);
+        hashes.iter_mut().zip(&input.hashes).for_each(|(hash, &group)| *hash = entry_hash(*hash, group));
+        let mut entries = Vec::new();
+        self.entries.lookup_or_insert(&hashes, &entry_keys(input, values), rows, &mut entries)?;
+        entries.iter().zip(slots).for_each(|(&entry, &slot)| self.chains.push(slot, entry));
+        let held = self.entries.slots();
+        for ((pages, counts), order) in self.counts.iter_mut().zip(counts).zip(&mut self.orders) {
+            pages.grow(held, &0);
+            let Data::Words(counts) = &counts.data else { return Err(Error::internal("counts are not integers")) };
+            for ((&row, &entry), &slot) in rows.iter().zip(&entries).zip(slots) {
+                *pages.get_mut(entry) = counts[row as usize];
+                if counts[row as usize] > 0
+                    && let Some(order) = order
+                {
+                    order.change(slot, values, row as usize, false);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the entries of a group.
+    pub(super) fn entries_of(&self, slot: u32) -> impl Iterator<Item = u32> {
+        self.chains.of(slot)
+    }
+
+    /// Converts a value from key form to a form that compares in the order of `MIN` and `MAX`.
+    pub(super) fn sortable<'a>(&self, value: KeyValue<'a>) -> KeyValue<'a> {
+        match (value, self.orders.iter().flatten().next()) {
+            (KeyValue::Word(bits), Some(Order::Words { floats: true, .. })) => KeyValue::Word(sortable_bits(bits)),
+            _ => value,
+        }
+    }
+
+    /// Returns the [sortable](Counted::sortable) value of an entry.
+    pub(super) fn sortable_entry(&self, entry: u32) -> KeyValue<'_> {
+        self.sortable(self.entries.key(self.entries.columns() - 2, entry))
+    }
+
+    /// Returns the [sortable](Counted::sortable) values of a group that pass a filter of `MIN` or `MAX`.
+    pub(super) fn sorted_values(
+        &self,
+        filter: usize,
+        slot: u32,
+        is_ascending: bool,
+    ) -> Box<dyn Iterator<Item = KeyValue<'_>> + '_> {
+        fn of_group<'a, T: Ord + Clone>(
+            set: &'a BTreeSet<(u32, T)>,
+            (slot, bottom): (u32, T),
+            is_ascending: bool,
+            value: fn(&'a T) -> KeyValue<'a>,
+        ) -> Box<dyn Iterator<Item = KeyValue<'a>> + 'a> {
+            let end = slot.checked_add(1).map_or(Bound::Unbounded, |next| Bound::Excluded((next, bottom.clone())));
+            let values = set.range((Bound::Included((slot, bottom)), end)).map(move |(_, stored)| value(stored));
+            if is_ascending { Box::new(values) } else { Box::new(values.rev()) }
+        }
+        match &self.orders[filter] {
+            Some(Order::Words { values, .. }) => {
+                of_group(values, (slot, i64::MIN), is_ascending, |word| KeyValue::Word(*word))
+            }
+            Some(Order::Wides(set)) => of_group(set, (slot, i128::MIN), is_ascending, |wide| KeyValue::Wide(*wide)),
+            Some(Order::Bytes(set)) => {
+                of_group(set, (slot, Arc::default()), is_ascending, |bytes| KeyValue::Bytes(bytes))
+            }
+            None => Box::new(std::iter::empty()),
+        }
+    }
+
+    /// Removes all values of a group. May be called before or after the group itself is removed.
+    pub(super) fn drop_group(&mut self, slot: u32) -> Result<()> {
+        while let Some(entry) = self.chains.pop(slot) {
+            self.counts.iter_mut().for_each(|counts| *counts.get_mut(entry) = 0);
+            self.entries.remove(entry)?;
+        }
+        self.orders.iter_mut().flatten().for_each(|order| order.forget(slot));
+        Ok(())
+    }
+
+    /// Returns the memory usage in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let counts: usize = self.counts.iter().map(Pages::bytes).sum();
+        self.entries.bytes()
+            + counts
+            + self.chains.bytes()
+            + self.orders.iter().flatten().map(Order::bytes).sum::<usize>()
+    }
+}
+
+impl Order {
+    fn new(form: Form) -> Self {
+        match form {
+            Form::Word => Self::Words { values: BTreeSet::new(), floats: false },
+            Form::Float => Self::Words { values: BTreeSet::new(), floats: true },
+            Form::Wide => Self::Wides(BTreeSet::new()),
+            Form::Bytes => Self::Bytes(BTreeSet::new()),
+        }
+    }
+
+    /// Adds a value, given in key form, to a group, or removes it if `gone` is true.
+    fn change(&mut self, slot: u32, values: &Values, row: usize, gone: bool) {
+        fn put<T: Ord>(set: &mut BTreeSet<(u32, T)>, value: (u32, T), gone: bool) {
+            if gone {
+                set.remove(&value);
+            } else {
+                set.insert(value);
+            }
+        }
+        match (self, &values.data) {
+            (Self::Words { values, floats }, Data::Words(words)) => {
+                let word = if *floats { sortable_bits(words[row]) } else { words[row] };
+                put(values, (slot, word), gone);
+            }
+            (Self::Wides(set), Data::Wides(wides)) => put(set, (slot, wides[row]), gone),
+            (Self::Bytes(set), Data::Bytes(bytes)) => put(set, (slot, Arc::from(bytes.value(row))), gone),
+            // Unreachable, because all values of a set have the planned type.
+            _ => {}
+        }
+    }
+
+    /// Sets a call's accumulators to the least or the greatest values of these groups.
+    fn write(&self, slots: &[u32], least: bool, into: &mut Accumulator) -> Result<()> {
+        match (self, into) {
+            (Self::Words { values, floats: false }, Accumulator::Word(pages)) => {
+                slots.iter().for_each(|&slot| *pages.get_mut(slot) = extreme(values, slot, i64::MIN, least).copied());
+            }
+            (Self::Words { values, floats: true }, Accumulator::Float(pages)) => {
+                let float = |&word: &i64| f64::from_bits(sortable_bits(word) as u64);
+                for &slot in slots {
+                    *pages.get_mut(slot) = extreme(values, slot, i64::MIN, least).map(float);
+                }
+            }
+            (Self::Wides(set), Accumulator::Wide(pages)) => {
+                slots.iter().for_each(|&slot| *pages.get_mut(slot) = extreme(set, slot, i128::MIN, least).copied());
+            }
+            (Self::Bytes(set), Accumulator::Bytes { values, heap }) => {
+                for &slot in slots {
+                    let value = extreme(set, slot, Arc::default(), least).cloned();
+                    *heap += value.as_ref().map_or(0, |value| value.len());
+                    let before = std::mem::replace(values.get_mut(slot), value);
+                    *heap -= before.map_or(0, |before| before.len());
+                }
+            }
+            _ => return Err(Error::internal("an aggregate received values of a different type than planned")),
+        }
+        Ok(())
+    }
+
+    fn forget(&mut self, slot: u32) {
+        fn drop_all<T: Ord + Clone>(set: &mut BTreeSet<(u32, T)>, slot: u32, least: T) {
+            while let Some(value) = extreme(set, slot, least.clone(), true).cloned() {
+                set.remove(&(slot, value));
+            }
+        }
+        match self {
+            Self::Words { values, .. } => drop_all(values, slot, i64::MIN),
+            Self::Wides(set) => drop_all(set, slot, i128::MIN),
+            Self::Bytes(set) => drop_all(set, slot, Arc::default()),
+        }
+    }
+
+    /// Returns the memory usage in bytes, excluding the tree's overhead. String contents are counted with the entries.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Words { values, .. } => values.len() * size_of::<(u32, i64)>(),
+            Self::Wides(set) => set.len() * size_of::<(u32, i128)>(),
+            Self::Bytes(set) => 2 * set.len() * size_of::<(u32, Arc<[u8]>)>(),
+        }
+    }
+}
+
+/// Returns the least or the greatest value of a group. `bottom` is the minimum of `T`.
+fn extreme<T: Ord>(set: &BTreeSet<(u32, T)>, slot: u32, bottom: T, least: bool) -> Option<&T>
+where
+    (u32, T): Ord,
+{
+    fn within<T: Ord>(set: &BTreeSet<(u32, T)>, range: impl RangeBounds<(u32, T)>, least: bool) -> Option<&(u32, T)> {
+        let mut range = set.range(range);
+        if least { range.next() } else { range.next_back() }
+    }
+    let found = match (least, slot.checked_add(1)) {
+        (true, _) | (false, None) => within(set, (slot, bottom).., least),
+        (false, Some(next)) => within(set, ..(next, bottom), least),
+    };
+    found.filter(|(owner, _)| *owner == slot).map(|(_, value)| value)
+}

@@ -1,0 +1,55 @@
+//! Parses the forms of `DROP` that can name several objects. Each becomes one statement per object.
+
+use sqlparser::ast::Ident;
+use sqlparser::tokenizer::Token;
+use weir_types::Result;
+
+use super::reader::Reader;
+use super::statement::StatementKind;
+
+/// The kind of object in `DROP MATERIALIZED TABLE` and `DROP MATERIALIZED VIEW`.
+pub(crate) const MATERIALIZED: &str = "materialized table";
+
+const FORMS: [(&[&str], &str); 6] = [
+    (&["DROP", "TABLE"], "table"),
+    (&["DROP", "VIEW"], "view"),
+    (&["DROP", "TEMPORARY", "TABLE"], "table"),
+    (&["DROP", "TEMPORARY", "VIEW"], "view"),
+    (&["DROP", "MATERIALIZED", "TABLE"], MATERIALIZED),
+    (&["DROP", "MATERIALIZED", "VIEW"], MATERIALIZED),
+];
+
+impl Reader<'_> {
+    /// Parses a `DROP` of tables, views or schemas, if one is next.
+    pub(super) fn drop_list(&mut self) -> Result<Option<Vec<StatementKind>>> {
+        if self.words(&["DROP", "SCHEMA"]) {
+            let (names, if_exists, cascades) = self.dropped_names(Self::schema_name)?;
+            let mut drops = Vec::new();
+            for name in names {
+                // Unlike a database, a schema can be dropped while it is the current one.
+                self.places.leave(&name);
+                if self.places.remove(&name, if_exists)? {
+                    drops.push(StatementKind::DropDatabase { name, cascade: cascades, places: self.places.clone() });
+                }
+            }
+            return Ok(Some(if drops.is_empty() { vec![StatementKind::Nothing] } else { drops }));
+        }
+        let Some((_, what)) = FORMS.into_iter().find(|(words, _)| self.words(words)) else { return Ok(None) };
+        let (names, if_exists, cascades) = self.dropped_names(Self::table_name)?;
+        let drops = names.into_iter().map(|name| StatementKind::Drop { what, name, if_exists });
+        Ok(Some(drops.chain(cascades.then_some(StatementKind::Cascade)).collect()))
+    }
+
+    /// Parses `[IF EXISTS] name, … [CASCADE | RESTRICT]`, and returns the distinct names with both flags.
+    fn dropped_names(&mut self, name: fn(&mut Self) -> Result<Ident>) -> Result<(Vec<Ident>, bool, bool)> {
+        let if_exists = self.words(&["IF", "EXISTS"]);
+        let mut names = vec![name(self)?];
+        while self.parser.consume_token(&Token::Comma) {
+            let next = name(self)?;
+            if names.iter().all(|earlier| earlier.value != next.value) {
+                names.push(next);
+            }
+        }
+        Ok((names, if_exists, !self.word("RESTRICT") && self.word("CASCADE")))
+    }
+}

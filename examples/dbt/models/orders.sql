@@ -1,0 +1,5 @@
+{{ config(materialized='view') }}
+
+select id, customer, product, quantity
+from {{ ref('raw_orders') }}
+where customer <> 'test'
