@@ -8,6 +8,7 @@ benches/run functions --python target/pyflink/bin/python
 import ctypes
 import json
 import os
+import shutil
 import subprocess
 import tempfile
 import time
@@ -88,7 +89,7 @@ class Benchmark:
             lines = (f"{n * 7919},https://example.org/items/{n:x}\n" for n in range(min(rows, FILE_ROWS)))
             (directory / "0.csv").write_text("".join(lines))
             for number in range(1, rows // FILE_ROWS):
-                os.link(directory / "0.csv", directory / f"{number}.csv")
+                shutil.copyfile(directory / "0.csv", directory / f"{number}.csv")
         return directory
 
     def run(self, engine: Engine, language: str, rows: int, output: Path | None = None) -> float:

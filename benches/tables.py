@@ -12,7 +12,7 @@ from pathlib import Path
 
 from common.cli import Parser, positive, print_header, print_row
 from common.postgres import PASSWORD, Postgres, postgres
-from common.system import process_cpu_seconds, wait_until
+from common.system import family_cpu_seconds, percentile_99, wait_until
 from common.weir import Cluster, cluster
 
 CLIENTS = 2
@@ -26,17 +26,6 @@ def generator(keys: int, rows: int, rate: int, step: int) -> str:
         CREATE TABLE numbers (n BIGINT) WITH ('connector' = 'datagen', 'rows-per-second' = '{rate}',
           'fields.n.kind' = 'sequence', 'fields.n.start' = '0', 'fields.n.end' = '{rows - 1}');
         INSERT INTO events SELECT MOD(n * {step}, {keys}), n FROM numbers;"""
-
-
-def family_cpu_seconds(pid: int) -> float:
-    """Returns the CPU time of a process and of its children, including those that have exited."""
-    children = [int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()]
-    exited_ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
-    return sum(map(process_cpu_seconds, [pid, *children])) + sum(map(int, exited_ticks)) / 100
-
-
-def percentile_99(values: list[float]) -> float:
-    return statistics.quantiles(values, n=100, method="inclusive")[-1]
 
 
 def lookups(server: Postgres, url: str, cpu_seconds: Callable[[], float], directory: Path, seconds: int) -> tuple[float, float, float]:

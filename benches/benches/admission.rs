@@ -65,7 +65,7 @@ fn new_job(number: u64) -> Command {
         name: format!("job-{number}"),
         options: JobOptions { checkpoints_retained: 3, ..JobOptions::default() },
         operators: vec![],
-        edges: vec![],
+        edges: Default::default(),
         expression_version: String::new(),
     };
     Command::CreateJob(Box::new(NewJob {

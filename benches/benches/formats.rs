@@ -79,6 +79,7 @@ async fn write(connector: ConnectorSpec, directory: &Path, rows: RecordBatch) ->
             metadata: BTreeMap::new(),
             primary_key: Vec::new(),
             ignores_update_before: false,
+            lineage: Default::default(),
         },
         schema: rows.schema(),
         io: tokio::runtime::Handle::current(),

@@ -12,8 +12,8 @@ use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, StringArray}
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use criterion::{BatchSize, Bencher, Criterion, Throughput, criterion_group, criterion_main};
 use weir_dataflow::element::Batch;
-use weir_dataflow::group::GroupAggregate;
-use weir_dataflow::operator::{Collector, Operator};
+use weir_operators::group::GroupAggregate;
+use weir_operators::operator::{Collector, Operator};
 use weir_types::graph::{AggregateFunction, AggregateSpec, GroupAggregateSpec, Output};
 use weir_types::key_range::KeyRange;
 

@@ -11,8 +11,8 @@ use arrow::array::{ArrayRef, BooleanArray, Int64Array, RecordBatch, TimestampMil
 use arrow::datatypes::SchemaRef;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use weir_dataflow::element::{Batch, Watermark};
-use weir_dataflow::operator::{Collector, Operator, Progress};
-use weir_dataflow::pattern::Matches;
+use weir_operators::operator::{Collector, Operator, Progress};
+use weir_operators::pattern::Matches;
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::{JobGraph, OperatorSpec, Output};
 use weir_types::key_range::KeyRange;

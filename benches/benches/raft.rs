@@ -14,7 +14,7 @@ use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
-use weir_replication::{Command, Config, Node, NodeId, StateMachine, Transport};
+use weir_raft_log::{Command, Config, Node, NodeId, StateMachine, Transport};
 use weir_testkit::network::Network;
 
 const PROPOSAL_BYTES: usize = 256;
@@ -53,7 +53,7 @@ async fn propose(node: &Node<Counter>, clients: u64, count: u64) -> Duration {
                 for _ in 0..share {
                     node.propose(payload.clone()).await?;
                 }
-                Ok::<_, weir_replication::Error>(())
+                Ok::<_, weir_raft_log::Error>(())
             })
         })
         .collect();

@@ -14,9 +14,9 @@ use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray, TimestampMill
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use weir_dataflow::element::Batch;
-use weir_dataflow::operator::{Collector, Keyed};
-use weir_dataflow::rank::build;
-use weir_dataflow::ttl::StateTtl;
+use weir_operators::operator::{Collector, Keyed};
+use weir_operators::rank::build;
+use weir_operators::ttl::StateTtl;
 use weir_types::graph::{Output, RankFunction, RankSpec, RowChanges, SortColumn};
 use weir_types::key_range::KeyRange;
 

@@ -16,10 +16,10 @@ use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray,
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use weir_dataflow::element::{Batch, RowOp, Watermark};
-use weir_dataflow::group::GroupAggregate;
-use weir_dataflow::operator::{Collector, Operator, Progress};
-use weir_dataflow::ttl::StateTtl;
-use weir_dataflow::window::WindowAggregate;
+use weir_operators::group::GroupAggregate;
+use weir_operators::operator::{Collector, Operator, Progress};
+use weir_operators::ttl::StateTtl;
+use weir_operators::window::WindowAggregate;
 use weir_types::graph::{
     AggregateFunction, AggregateSpec, Frame, GroupAggregateSpec, Output, OverMode, OverSpec, RowChanges, SortColumn,
     WindowAggregateSpec, WindowColumn, WindowSpec,
@@ -139,7 +139,7 @@ fn over(criterion: &mut Criterion) {
             };
             let output = output(&[0, 1, 2, 3], vec![Field::new("result", result.clone(), true)]);
             let operator = || {
-                let built = weir_dataflow::over::build(
+                let built = weir_operators::over::build(
                     &spec,
                     &input(),
                     Arc::clone(&output),
@@ -169,7 +169,7 @@ fn updates(criterion: &mut Criterion) {
     for rows in [1_000, 10_000, 100_000] {
         group.bench_function(BenchmarkId::new("rows", rows), |bencher| {
             let built =
-                weir_dataflow::over::build(&spec, &input(), Arc::clone(&output), KeyRange::FULL, &StateTtl::default());
+                weir_operators::over::build(&spec, &input(), Arc::clone(&output), KeyRange::FULL, &StateTtl::default());
             let mut operator = built.unwrap();
             let mut out = Count(0);
             let batches = batches(rows);

@@ -11,8 +11,8 @@ use arrow::array::{ArrayRef, Int64Array, RecordBatch, TimestampMillisecondArray}
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use weir_dataflow::element::{Batch, Watermark};
-use weir_dataflow::operator::{Collector, Operator, Progress};
-use weir_dataflow::window::WindowAggregate;
+use weir_operators::operator::{Collector, Operator, Progress};
+use weir_operators::window::WindowAggregate;
 use weir_types::graph::{AggregateFunction, AggregateSpec, Output, WindowAggregateSpec, WindowColumn, WindowSpec};
 use weir_types::key_range::KeyRange;
 

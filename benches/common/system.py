@@ -4,6 +4,7 @@ import json
 import os
 import resource
 import socket
+import statistics
 import subprocess
 import time
 from collections.abc import Callable
@@ -56,6 +57,17 @@ def installed_server(name: str) -> Path:
 def process_cpu_seconds(pid: int) -> float:
     """Reads the clock that clock_getcpuclockid(3) returns. The ticks in /proc are too coarse for a nearly idle process."""
     return time.clock_gettime(~pid << 3 | CPUCLOCK_SCHED)
+
+
+def family_cpu_seconds(pid: int) -> float:
+    """Returns the CPU time of a process and of its children, including those that have exited."""
+    children = [int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in (task / "children").read_text().split()]
+    exited_ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[13:15]
+    return sum(map(process_cpu_seconds, [pid, *children])) + sum(map(int, exited_ticks)) / 100
+
+
+def percentile_99(values: list[float]) -> float:
+    return statistics.quantiles(values, n=100, method="inclusive")[-1]
 
 
 def command_cpu_seconds(*command: str, environment: dict[str, str] | None = None) -> float:
