@@ -39,6 +39,8 @@ pub struct FoundFiles {
     pub is_directory: bool,
     /// Whether a directory was not listed.
     pub has_skipped: bool,
+    /// Whether an entry disappeared during the listing. If it was renamed, its files may be missing under both names.
+    pub has_lost_entries: bool,
 }
 
 impl FoundFiles {
@@ -300,7 +302,10 @@ impl TableFiles {
         let mut directories = vec![(root.to_path_buf(), false)];
         'listing: while let Some((directory, is_below_link)) = directories.pop() {
             let entries = match std::fs::read_dir(&directory) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound && directory != root => continue,
+                Err(error) if error.kind() == io::ErrorKind::NotFound && directory != root => {
+                    found.has_lost_entries = true;
+                    continue;
+                }
                 entries => entries?,
             };
             for entry in entries {
@@ -328,7 +333,9 @@ impl TableFiles {
                     Ok(entry) if self.includes(&relative) => files.add(relative, &entry, is_below_link || is_link),
                     Ok(_) => {}
                     // Skip a file that was just deleted, but report a dangling symlink, which was meant to supply data.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {}
+                    Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
+                        found.has_lost_entries = true;
+                    }
                     Err(error) => return Err(error),
                 }
                 if files.count_min() > max {

@@ -44,6 +44,17 @@ const UNCHANGED_BYTES_MAX: u64 = 256 << 20;
 /// several requests for each of them.
 const ENCLOSING_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The number of listings that are tried while entries keep disappearing. A directory whose files are deleted all the time
+/// never yields a stable one.
+const LISTING_ATTEMPTS: usize = 4;
+
+/// A result that is derived from a listing.
+pub(super) struct Observation<T> {
+    pub(super) value: T,
+    /// Whether a listed path no longer had its file, so that a newer listing may find the file elsewhere.
+    pub(super) is_outdated: bool,
+}
+
 /// The last listing of a scan.
 #[derive(Default)]
 pub(super) struct LastListing {
@@ -108,6 +119,56 @@ impl Lister {
         let found = Arc::new(found);
         *last = Some(SharedListing { started_at, found: Arc::clone(&found), checked_at });
         Ok((started_at, found))
+    }
+
+    /// Derives a result from a listing that began after `since`, and from newer ones while it is outdated. A file that is
+    /// missed during its rename would be found later, but the other files may have advanced the watermark by then. Blocks.
+    pub(super) fn observe<T>(
+        &self,
+        mut since: Instant,
+        derive: impl Fn(Instant, &FoundFiles) -> Result<Observation<T>>,
+    ) -> Result<T> {
+        let mut attempts = 1;
+        loop {
+            let (started_at, found) = self.list_all(since)?;
+            let Observation { value, is_outdated } = derive(started_at, &found)?;
+            if !is_outdated || attempts == LISTING_ATTEMPTS {
+                return Ok(value);
+            }
+            attempts += 1;
+            since = started_at;
+        }
+    }
+
+    /// Returns the part of a listing that belongs to the subtask with `range`. Blocks.
+    fn own_files(
+        &self,
+        key: FileKey,
+        range: KeyRange,
+        started_at: Instant,
+        found: &FoundFiles,
+    ) -> Observation<Listing> {
+        let empty = Listing {
+            started_at,
+            files: Vec::new(),
+            inodes: Arc::default(),
+            incomplete: Arc::default(),
+            is_table_empty: found.is_empty(),
+            quiet_period: kind::quiet_period(&self.connector).unwrap_or_default(),
+        };
+        if key == FileKey::Path {
+            let own = found.files.iter().filter(|file| range.contains(key_hash(&file.name, None)));
+            let listed =
+                |file: &FileInfo| ListedFile { path: file.name.clone(), version: listed_version(file), identity: None };
+            let value = Listing { files: own.map(listed).collect(), ..empty };
+            return Observation { value, is_outdated: found.has_lost_entries };
+        }
+        let all = self.identify_all(key, started_at, found);
+        let own = all.files.iter().filter(|file| range.contains(key_hash(&file.path, file.identity)));
+        let inodes = Arc::clone(&all.inodes);
+        let incomplete = Arc::clone(&all.incomplete);
+        let value = Listing { files: own.cloned().collect(), inodes, incomplete, ..empty };
+        Observation { value, is_outdated: all.has_lost_entries }
     }
 
     /// Compares a file with the version that was read. Returns `None` if the file has been deleted, or must be
@@ -233,32 +294,7 @@ impl FileLister for Lister {
 
     fn list(&self, key: FileKey, range: KeyRange, since: Instant) -> BoxFuture<'static, Result<Listing>> {
         let lister = self.clone();
-        in_background(move || {
-            let (started_at, found) = lister.list_all(since)?;
-            let is_table_empty = found.is_empty();
-            let quiet_period = kind::quiet_period(&lister.connector).unwrap_or_default();
-            if key == FileKey::Path {
-                let own = found.files.iter().filter(|file| range.contains(key_hash(&file.name, None)));
-                let listed = |file: &FileInfo| ListedFile {
-                    path: file.name.clone(),
-                    version: listed_version(file),
-                    identity: None,
-                };
-                return Ok(Listing {
-                    started_at,
-                    files: own.map(listed).collect(),
-                    inodes: Arc::default(),
-                    incomplete: Arc::default(),
-                    is_table_empty,
-                    quiet_period,
-                });
-            }
-            let all = lister.identify_all(key, started_at, &found);
-            let own = all.files.iter().filter(|file| range.contains(key_hash(&file.path, file.identity)));
-            let inodes = Arc::clone(&all.inodes);
-            let incomplete = Arc::clone(&all.incomplete);
-            Ok(Listing { started_at, files: own.cloned().collect(), inodes, incomplete, is_table_empty, quiet_period })
-        })
+        in_background(move || lister.observe(since, |at, found| Ok(lister.own_files(key, range, at, found))))
     }
 
     fn identify(&self, key: FileKey, paths: Vec<String>) -> BoxFuture<'static, Result<Vec<Option<FileIdentity>>>> {

@@ -13,7 +13,7 @@ use weir_types::listing::FileKey;
 use weir_types::{Code, Error, Result};
 
 use super::fingerprint::{self, Fingerprint};
-use super::lister::{self, Lister, listed_version};
+use super::lister::{self, Lister, Observation, listed_version};
 use super::uploads;
 
 /// The age from which a further write is certain to change the modification time of a file.
@@ -34,6 +34,8 @@ pub(super) struct IdentifiedFiles {
     pub(super) inodes: Arc<BTreeMap<String, u64>>,
     /// See [`weir_dataflow::listing::Listing::incomplete`].
     pub(super) incomplete: Arc<BTreeSet<String>>,
+    /// Whether an entry disappeared before it was identified.
+    pub(super) has_lost_entries: bool,
     /// Saves the next listing from opening the files that have not changed.
     fingerprints: BTreeMap<Stamp, Fingerprint>,
 }
@@ -54,6 +56,7 @@ impl Lister {
         found.files.iter().for_each(|file| *links.entry(file.inode).or_default() += 1);
         let mut fingerprints = BTreeMap::new();
         let mut files = BTreeMap::new();
+        let mut has_lost_entries = found.has_lost_entries;
         // Opening a named pipe, which has no size, could block forever.
         for listed in found.files.iter().filter(|file| file.bytes > 0) {
             // A listing can find a file both before and after a rename, so a second path must be confirmed.
@@ -62,7 +65,10 @@ impl Lister {
                 Some(known) => (listed.clone(), Ok(*known)),
                 None => match self.files.open(&listed.name) {
                     Ok(file) => (file.info().clone(), fingerprint::of(&file, key, &self.connector)),
-                    Err(error) if error.code == Code::NotFound => continue,
+                    Err(error) if error.code == Code::NotFound => {
+                        has_lost_entries = true;
+                        continue;
+                    }
                     Err(error) => (listed.clone(), Err(error)),
                 },
             };
@@ -93,6 +99,7 @@ impl Lister {
             files: kept().map(|(file, _)| file.clone()).collect(),
             inodes: Arc::new(valid.filter_map(|(file, _)| Some((file.path.clone(), file.identity?.inode))).collect()),
             incomplete: Arc::new(found.files.iter().filter(is_incomplete).map(|file| file.name.clone()).collect()),
+            has_lost_entries,
             fingerprints,
         });
         Arc::clone(&last)
@@ -134,26 +141,38 @@ impl Lister {
         if let Some(found) = at_path.take_if(|(_, file)| is_original(file.info()) || is_copy(file.info())) {
             return Ok(found);
         }
-        let recently = Instant::now().checked_sub(SEARCH_LISTING_AGE).filter(|_| !is_required);
-        let (started_at, current) = self.list_all(recently.unwrap_or_else(Instant::now))?;
-        for file in current.files.iter().filter(|file| is_original(file)) {
-            if let Some(found) = open(&file.name)?.filter(|(_, file)| is_original(file.info())) {
-                return Ok(found);
-            }
-        }
-        if is_required && !at_path.as_ref().map_or(Ok(false), |(_, file)| lister::continues(file, listed.version))? {
-            let all = self.identify_all(identity.key, started_at, &current);
-            let has_fingerprint =
-                |file: &&ListedFile| file.identity.is_some_and(|own| own.fingerprint == identity.fingerprint);
-            let mut copies: Vec<_> = all.files.iter().filter(has_fingerprint).collect();
-            copies.sort_by_key(|file| Reverse(file.version.modified_ms));
-            for file in copies {
-                if let Some((path, file)) = open(&file.path)?
-                    && lister::continues(&file, listed.version)?
-                {
-                    return Ok((path, file));
+        let may_be_copied =
+            is_required && !at_path.as_ref().map_or(Ok(false), |(_, file)| lister::continues(file, listed.version))?;
+        let search = |started_at, current: &FoundFiles| {
+            let mut is_outdated = current.has_lost_entries;
+            for file in current.files.iter().filter(|file| is_original(file)) {
+                match open(&file.name)?.filter(|(_, file)| is_original(file.info())) {
+                    None => is_outdated = true,
+                    value => return Ok(Observation { value, is_outdated: false }),
                 }
             }
+            if may_be_copied {
+                let all = self.identify_all(identity.key, started_at, current);
+                is_outdated |= all.has_lost_entries;
+                let has_fingerprint =
+                    |file: &&ListedFile| file.identity.is_some_and(|own| own.fingerprint == identity.fingerprint);
+                let mut copies: Vec<_> = all.files.iter().filter(has_fingerprint).collect();
+                copies.sort_by_key(|file| Reverse(file.version.modified_ms));
+                for file in copies {
+                    match open(&file.path)? {
+                        None => is_outdated = true,
+                        Some((path, file)) if lister::continues(&file, listed.version)? => {
+                            return Ok(Observation { value: Some((path, file)), is_outdated: false });
+                        }
+                        Some(_) => {}
+                    }
+                }
+            }
+            Ok(Observation { value: None, is_outdated })
+        };
+        let recently = Instant::now().checked_sub(SEARCH_LISTING_AGE).filter(|_| !is_required);
+        if let Some(found) = self.observe(recently.unwrap_or_else(Instant::now), search)? {
+            return Ok(found);
         }
         let location = self.files.location(&listed.path)?;
         at_path.ok_or_else(|| {

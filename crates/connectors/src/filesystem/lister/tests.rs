@@ -195,6 +195,43 @@ fn a_file_is_opened_under_its_new_path_and_never_confused_with_its_successor() {
     assert_eq!(path(), Err(Code::NotFound));
 }
 
+#[test]
+fn a_directory_that_is_renamed_just_after_a_listing_loses_no_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let lister = lister(directory.path(), &[]);
+    let rename =
+        |from: &str, to: &str| std::fs::rename(directory.path().join(from), directory.path().join(to)).unwrap();
+    std::fs::create_dir(directory.path().join("new")).unwrap();
+    std::fs::write(directory.path().join("new/a"), "1\n").unwrap();
+    let start = Instant::now() - Duration::from_millis(1);
+    lister.list_all(start).unwrap();
+
+    rename("new", "loaded");
+    let listing = lister.observe(start, |at, found| Ok(lister.own_files(FileKey::Line, KeyRange::FULL, at, found)));
+    let listing = listing.unwrap();
+    assert_eq!(Vec::from_iter(listing.files.iter().map(|file| file.path.as_str())), ["loaded/a"]);
+
+    rename("loaded", "archived");
+    let listed = &listing.files[0];
+    let (path, _) = lister.reopen(listed, listed.identity.unwrap(), false).unwrap();
+    assert_eq!(path, "archived/a");
+}
+
+#[test]
+fn a_listing_notices_a_directory_that_is_renamed_before_it_is_entered() {
+    let directory = tempfile::tempdir().unwrap();
+    let lister = lister(directory.path(), &[]);
+    std::fs::create_dir(directory.path().join("new")).unwrap();
+    assert!(!lister.files.walk(u64::MAX, &|_| Descent::All).unwrap().has_lost_entries);
+    let rename = |name: &str| {
+        if name == "new" {
+            std::fs::rename(directory.path().join("new"), directory.path().join("loaded")).unwrap();
+        }
+        Descent::All
+    };
+    assert!(lister.files.walk(u64::MAX, &rename).unwrap().has_lost_entries);
+}
+
 /// A monitored directory.
 struct Logs {
     directory: tempfile::TempDir,
