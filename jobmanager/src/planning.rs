@@ -117,7 +117,7 @@ impl Planner {
         let namespace = or_default(namespace.to_owned());
         self.node.read(|Machine(state)| state.check_table_cycles(&namespace, graph, replaced))?;
         let Some(changelogs) = &self.changelogs else { return Ok(()) };
-        Box::pin(changelogs.prepare(graph)).await
+        Box::pin(changelogs.prepare(graph, self.assumed_tables.is_empty())).await
     }
 
     /// Returns a planner for one request, which resolves functions with the caller's rights.

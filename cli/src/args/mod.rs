@@ -195,6 +195,17 @@ pub(crate) enum Command {
     /// Copy a job's CDC tables again, and correct its state and its targets
     #[command(after_help = examples(&["weir resync shop", "weir resync shop orders --plan", "weir resync shop orders --prune"]))]
     Resync(resync::ResyncArgs),
+    /// Give the targets of a replicated database the indexes and sequences of its source
+    #[command(after_help = examples(&["weir cutover shop --plan", "weir cutover shop"]))]
+    Cutover {
+        /// Job name, id, or id prefix of at least 8 digits
+        job: String,
+        /// Show the statements, and change nothing
+        #[arg(long)]
+        plan: bool,
+        #[command(flatten)]
+        namespace: NamespaceArgs,
+    },
     /// End a job immediately, even if it is blocked or restarting, and retain its latest checkpoint
     #[command(after_help = examples(&["weir suspend clicks"]))]
     Suspend {

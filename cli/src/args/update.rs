@@ -23,6 +23,9 @@ pub(crate) struct UpdateArgs {
     /// Keep all compatible state, and apply the edit to new rows only
     #[arg(long, conflicts_with_all = ["status", "cancel"])]
     pub from_now: bool,
+    /// Resume the job first if it has failed, or was suspended or stopped
+    #[arg(long, conflicts_with_all = ["status", "cancel"])]
+    pub resume: bool,
     /// Delete the savepoint of the old version after this time, instead of after one hour
     #[arg(long, value_name = "DURATION", conflicts_with_all = ["status", "cancel"])]
     pub keep_savepoint: Option<TimeSpan>,

@@ -5,6 +5,7 @@ mod access;
 mod apply;
 pub(crate) mod certificates;
 mod cluster;
+mod cutover;
 pub(crate) mod diagnosis;
 mod group;
 mod job_history;
@@ -67,6 +68,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             snapshots::stop(global, job, savepoint_path, drain, wait).await
         }
         Command::Update(args) => update::run(global, args).await,
+        Command::Cutover { job, plan, namespace } => cutover::run(global, job, plan, &namespace).await,
         Command::Resync(args) => resync::run(global, args).await,
         Command::Suspend { job, namespace } => suspension::suspend(global, job, &namespace).await,
         Command::Resume(args) => suspension::resume(global, args).await,

@@ -56,6 +56,8 @@ pub(crate) async fn run(global: &Global, args: UpdateArgs) -> Result<()> {
         from_now: args.from_now,
         keep_savepoint_ms: args.keep_savepoint.map(|span| u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)),
         resync: None,
+        resumes: args.resume,
+        earlier_scripts: Vec::new(),
         owner: String::new(),
     };
     let update = connect::ask_once(global, &once, request, start).await?;

@@ -102,6 +102,7 @@ pub const CALLS: &[Call] = &[
     call(CLIENT, "UpdateJob", DEVELOPER).audited(),
     call(CLIENT, "DescribeUpdate", DEVELOPER),
     call(CLIENT, "CancelUpdate", DEVELOPER).audited(),
+    call(CLIENT, "CutOver", DEVELOPER).audited(),
     call(CLIENT, "UploadArtifact", DEVELOPER).audited(),
     call(CLIENT, "OpenSnapshot", DEVELOPER).audited(),
     call(CLIENT, "ImportSnapshot", DEVELOPER).audited(),

@@ -10,6 +10,22 @@ use crate::snapshots::{ExplainedNode, Snapshot, TimelineEvent};
 use crate::{ErrorInfo, list, optional};
 
 views! {
+    /// The indexes and sequences that the targets of a replication lacked.
+    Cutover(cutover: &pb::Cutover) {
+        job_id: String = cutover.job_id.clone(),
+        steps: Vec<CutoverStep> = list(&cutover.steps),
+    }
+
+    /// The copy of one index or sequence.
+    CutoverStep(step: &pb::CutoverStep) {
+        object: String = step.object.clone(),
+        /// One of `planned`, `copied`, `skipped` and `failed`.
+        outcome: String = step.outcome.clone(),
+        statements: Vec<String> = step.statements.clone(),
+        /// The reason why the object was skipped or has failed.
+        error: Option<ErrorInfo> = optional(&step.error),
+    }
+
     /// The latest log events of a job.
     JobLog(log: &pb::JobLog) {
         job: String = log.job.clone(),

@@ -25,6 +25,8 @@ pub const BEHAVIOR: &str = "schema.change.behavior";
 pub const EXCLUDED: &str = "tables.exclude";
 /// The option of the source with a pattern of the columns that are not replicated.
 pub const EXCLUDED_COLUMNS: &str = "columns.exclude";
+/// The beginning of the options of the source that select the rows of a table. The table's name follows it.
+pub const ROW_FILTER: &str = "rows.filter.";
 /// The option of the source that decides what happens to the rows that a target had before the job.
 pub const EXISTING_ROWS: &str = "target.existing-rows";
 /// The option with the name of a table, or the pattern of a source's tables.
@@ -183,8 +185,32 @@ pub struct Discovery {
     /// The pattern of the only columns to replicate, in the same form.
     #[serde(default)]
     pub included_columns: Option<String>,
+    /// The conditions that select the rows of some tables.
+    #[serde(default)]
+    pub row_filters: Vec<RowFilter>,
+    /// Whether the job can replicate a table without a key, by counting its equal rows.
+    #[serde(default)]
+    pub counts_rows: bool,
     /// The system for which the types are chosen.
     pub target: TargetKind,
+}
+
+/// The value of an option that begins with [`ROW_FILTER`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowFilter {
+    /// The name of the table, with or without its schema.
+    pub table: String,
+    /// The SQL expression.
+    pub condition: String,
+    /// The words of the expression in lower case, among which are the names of its columns.
+    pub words: BTreeSet<String>,
+}
+
+impl RowFilter {
+    /// Returns whether this is a filter of `table`.
+    pub fn applies_to(&self, table: &ReplicatedTable) -> bool {
+        self.table.eq_ignore_ascii_case(&table.name) || self.table.eq_ignore_ascii_case(&table.qualified_name())
+    }
 }
 
 impl Discovery {
@@ -212,6 +238,11 @@ impl Discovery {
                 |pattern: &Regex| pattern.is_match(table) || pattern.is_match(&format!("{schema}.{table}"));
             schemas.is_match(schema) && tables.is_match(table) && !excluded.as_ref().is_some_and(is_excluded)
         })
+    }
+
+    /// Returns the conditions that the replicated rows of a table satisfy.
+    pub fn filters_of<'d>(&'d self, table: &ReplicatedTable) -> Vec<&'d RowFilter> {
+        self.row_filters.iter().filter(|filter| filter.applies_to(table)).collect()
     }
 
     /// Returns a test of whether a column of a table is replicated.
@@ -244,7 +275,8 @@ pub struct ReplicatedTable {
     pub schema: String,
     /// The unqualified name.
     pub name: String,
-    /// The columns of the primary key, or of the unique index that takes its place.
+    /// The columns of the primary key, or of the unique index that takes its place. If there are none, the job counts the
+    /// table's equal rows.
     pub key: Vec<String>,
     /// The columns, in the table's order.
     pub columns: Vec<ReplicatedColumn>,
@@ -511,6 +543,8 @@ mod tests {
                 excluded,
                 excluded_columns: Some(r"secret|t\.card".to_owned()),
                 included_columns: None,
+                row_filters: Vec::new(),
+                counts_rows: false,
                 target,
             },
             behavior: SchemaChangeBehavior::default(),

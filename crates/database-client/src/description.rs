@@ -21,6 +21,8 @@ pub struct TableDescription {
     pub unique_keys: Vec<Vec<String>>,
     /// The columns by which a copy of the table finds the rows that the log changes, or none if there are no such columns.
     pub replication_key: Vec<String>,
+    /// Whether the log has whole old rows, and the table can be read in a stable order without a key.
+    pub is_replicable_without_key: bool,
     /// The number of rows according to the database's statistics.
     pub estimated_rows: Option<u64>,
     /// Whether this is a view, whose keys and defaults are unknown.
@@ -105,6 +107,12 @@ impl TableDescription {
         })
     }
 
+    /// Returns the first unique key in which no column can be NULL, or no columns.
+    pub(crate) fn required_unique_key(&self) -> Vec<String> {
+        let is_required = |name: &String| self.column(name).is_ok_and(|column| !column.is_nullable);
+        self.unique_keys.iter().find(|key| key.iter().all(is_required)).cloned().unwrap_or_default()
+    }
+
     /// Returns the [warnings](ColumnDescription::rounding_warning) about the declared columns that this table has.
     pub fn rounding_warnings<'f>(&self, declared: impl IntoIterator<Item = &'f FieldRef>) -> Vec<String> {
         declared.into_iter().filter_map(|field| self.column(field.name()).ok()?.rounding_warning(field)).collect()
@@ -136,6 +144,13 @@ impl ColumnDescription {
     /// Returns the type with which a script should declare the column.
     pub fn sql_type(&self) -> String {
         self.value_type.sql_type()
+    }
+
+    /// Returns the greatest length of a string or binary column, if it has one.
+    pub fn length(&self) -> Option<u64> {
+        let is_string = matches!(self.value_type, ValueType::Text | ValueType::Bytes);
+        let (_, modifier) = self.type_name.split_once('(').filter(|_| is_string)?;
+        modifier.split(')').next()?.parse().ok()
     }
 
     /// Returns the expression with which a query reads the exact value.

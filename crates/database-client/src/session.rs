@@ -7,11 +7,11 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
-use weir_connector_kinds::jdbc::{TABLE_NAME, subquery, time_zone_property};
+use weir_connector_kinds::jdbc::{COUNT_COLUMN, COUNTS_ROWS, TABLE_NAME, subquery, time_zone_property};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use crate::{ConnectionSettings, Dialect, TableDescription, TableName, mysql, postgres};
+use crate::{ColumnDescription, ConnectionSettings, Dialect, TableDescription, TableName, mysql, postgres};
 
 /// A connection to a database. Dropping it closes the socket, which rolls back an open transaction.
 ///
@@ -220,6 +220,11 @@ impl Session {
             if self.dialect() == Dialect::MySql {
                 let zone = time_zone_property(table);
                 description.columns.iter_mut().for_each(|column| column.time_zone.clone_from(&zone));
+            }
+            if table.has(&COUNTS_ROWS) {
+                let count = ColumnDescription::new(self.dialect(), COUNT_COLUMN, "bigint");
+                description.columns.push(ColumnDescription { is_generated: true, has_default: true, ..count });
+                description.primary_key.clear();
             }
             return Ok(description);
         };

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use weir_connector_kinds::cdc::{CopyProgress, TablePosition};
 use weir_coordination::metadata::{Command, NewJob, SourceRecord, State};
 use weir_coordination::restore::Extent;
-use weir_coordination::update::{self, RollbackSavepoint, UpdateCommand, UpdateDesign, UpdateFacts};
+use weir_coordination::update::{self, Resync, RollbackSavepoint, UpdateCommand, UpdateDesign, UpdateFacts};
 use weir_sql::PlanContext;
 use weir_types::connector::TableIdentities;
 use weir_types::graph::{JobGraph, Operator};
@@ -31,6 +32,20 @@ fn position(offset: u64) -> Vec<SplitPosition> {
     vec![SplitPosition::new("p-0".to_owned(), offset, None)]
 }
 
+fn captured() -> Vec<SplitPosition> {
+    let position = TablePosition {
+        log_id: None,
+        table_ids: Vec::new(),
+        log: Default::default(),
+        changes_read: 0,
+        copy: CopyProgress::Complete,
+        scope: Default::default(),
+        audit: Default::default(),
+        schema: Default::default(),
+    };
+    vec![position.to_split().unwrap()]
+}
+
 fn sources(graph: &JobGraph) -> Vec<SourceRecord> {
     let record = |source: &Operator| SourceRecord {
         uid: source.uid.clone().unwrap(),
@@ -38,7 +53,11 @@ fn sources(graph: &JobGraph) -> Vec<SourceRecord> {
         chain: ChainId(source.id.0),
         parallelism: Parallelism::ONE,
         group: None,
-        splits: position(0),
+        splits: if source.spec.table().unwrap().1.kind.descriptor().captures_changes {
+            captured()
+        } else {
+            position(0)
+        },
         backlog: BTreeMap::new(),
     };
     graph.operators.iter().filter(|operator| operator.spec.inputs() == 0).map(record).collect()
@@ -68,7 +87,9 @@ impl RunningJob {
 
     pub(crate) fn plan(&self, graph: &JobGraph, command: &UpdateCommand) -> Result<UpdateDesign> {
         let job = &self.state.jobs[&self.id];
-        let old = without_secrets(&job.graph);
+        // A resync compares the job's own graph, because a snapshot does not record which sources are halted.
+        let is_resync = matches!(command, UpdateCommand::Resync(_));
+        let old = if is_resync { job.graph.clone() } else { without_secrets(&job.graph) };
         let extent = |source: SourceRecord| {
             let head = if (self.has_expired)(&source.table) { 50 } else { 0 };
             (source.uid, [("p-0".to_owned(), Extent { head, end: 100 })].into())
@@ -239,5 +260,29 @@ fn a_rollback_needs_only_the_input_since_the_update() {
         let rollback = |savepoint| UpdateCommand::Rollback(Tolerance::Exact, savepoint);
         [UpdateCommand::Edit(Tolerance::Exact), rollback(None), rollback(Some(savepoint))]
             .map(|command| actions(job.plan(&old, &command)))
+    });
+}
+
+#[test]
+fn a_resync_rebuilds_the_state_after_its_table_and_repairs_the_sinks() {
+    let captured = "CREATE TABLE c (k BIGINT PRIMARY KEY NOT ENFORCED, v BIGINT) WITH ('connector' = 'postgres-cdc',
+        'hostname' = '127.0.0.1', 'username' = 'u', 'password' = 'p', 'database-name' = 'd', 'table-name' = 'c', 'slot.name' = 's');
+      CREATE TABLE stored (k BIGINT PRIMARY KEY NOT ENFORCED, v BIGINT)
+        WITH ('connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1/d', 'table-name' = 'stored');";
+    let cases = [
+        ("INSERT INTO upserts SELECT k, v FROM c", [REJECTED]),
+        ("INSERT INTO stored SELECT k, v FROM c", ["replayed corrected"]),
+        ("INSERT INTO upserts SELECT v, COUNT(*) FROM c GROUP BY v", ["replayed rebuilt corrected"]),
+        ("INSERT INTO changes SELECT v, COUNT(*) FROM c GROUP BY v", ["replayed rebuilt corrected"]),
+        ("INSERT INTO changes SELECT k, v FROM c", [REJECTED]),
+        (
+            "INSERT INTO upserts SELECT v, COUNT(*) FROM c GROUP BY v; INSERT INTO appends SELECT k, v FROM t",
+            ["replayed rebuilt corrected kept kept"],
+        ),
+    ];
+    check(&cases, |statements| {
+        let [mut halted, graph] = versions(&format!("{captured} {statements}"));
+        Resync::default().halt_sources(&mut halted, &[]).unwrap();
+        [actions(RunningJob::new(&halted, |_| false).plan(&graph, &UpdateCommand::Resync(Resync::default())))]
     });
 }

@@ -320,6 +320,7 @@ requests! {
         .id(&mut r.request_id).owner(&mut r.owner).directory(Some(&mut r.directory)),
         once as "import" ignoring [owner, timeout_ms, name, note, labels];
     pb::JobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id);
+    pb::CutOverRequest: |r| job(&mut r.job, &mut r.namespace);
     pb::RescaleJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id),
         once as "rescale" ignoring [];
     pb::UpdateJobRequest: |r| job(&mut r.job, &mut r.namespace).id(&mut r.request_id).owner(&mut r.owner),
@@ -429,7 +430,7 @@ macro_rules! nothing_made {
 nothing_made!(CollectGarbageReply, DeleteSnapshotReply, ListDeletedReply, ListMembersReply, ListReplicationSlotsReply);
 nothing_made!(ListPoliciesReply, ListSnapshotsReply, PlanRestoreReply, Policy, SetQuotaReply);
 nothing_made!(SnapshotExplanation, SnapshotProgress, UploadArtifactReply, VerifySnapshotReply);
-nothing_made!(ImportJobsReply, ListJobVersionsReply, ListWritersReply);
+nothing_made!(Cutover, ImportJobsReply, ListJobVersionsReply, ListWritersReply);
 impl Made for access::RotateJobKeyReply {}
 impl Made for () {}
 impl Made for (JobId, watch::Receiver<u64>) {}

@@ -102,14 +102,18 @@ impl Changelogs {
         self.publications.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until a job can start to read its changelogs.
+    /// Waits until a job can start to read its changelogs. Without `awaits_rows`, it suffices that their streams exist.
     ///
     /// # Errors
     /// If a stream cannot be created, or the rows of a table that the job needs at its start are unavailable.
-    pub(crate) async fn prepare(&self, graph: &JobGraph) -> Result<()> {
+    pub(crate) async fn prepare(&self, graph: &JobGraph, awaits_rows: bool) -> Result<()> {
         self.create_write_logs(graph).await?;
         let log_index = *self.node.applied().borrow();
         for (changelog, needs_rows) in TableChangelog::all(graph) {
+            if !awaits_rows {
+                self.await_stream(&changelog).await?;
+                continue;
+            }
             // The backlog of a group ends with the rows that its input tables have now.
             let needs_rows = needs_rows || graph.options.table_group.is_some();
             self.published(&changelog, needs_rows, log_index).await?;
@@ -126,6 +130,13 @@ impl Changelogs {
         self.published(changelog, true, log_index).await?;
         let cut = self.store.describe_stream(&changelog.stream).await?.readable_ends(Isolation::Committed);
         Ok(StreamPosition { stream: changelog.stream.clone(), cut })
+    }
+
+    async fn await_stream(&self, changelog: &TableChangelog) -> Result<()> {
+        let changed = || Error::unavailable("the leader has changed");
+        let mut progress = self.want(changelog).ok_or_else(changed)?.progress;
+        let has_tried = |progress: &Progress| progress.is_empty || progress.has_rows();
+        progress.wait_for(has_tried).await.map(drop).map_err(|_| changed())
     }
 
     async fn published(&self, changelog: &TableChangelog, needs_rows: bool, log_index: u64) -> Result<()> {

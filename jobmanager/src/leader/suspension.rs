@@ -56,12 +56,16 @@ pub(super) fn successor(
         from_now,
         resync,
         new_name,
+        holds_input,
         ..
     } = request;
     let name = new_name.unwrap_or_else(|| job.name.clone());
     check_inheritance(job, inheritance, &name, sql.is_some())?;
     if let Some(resync) = &resync {
         check_resync(job, resync, sql.is_some() || !options.is_empty())?;
+    }
+    if holds_input && (sql.is_some() || resync.is_some() || job.import.is_some()) {
+        return Err(Error::invalid("only a job that keeps its plan can hold its input"));
     }
     let tolerance = if from_now || allow_non_restored_state { Tolerance::FromNow } else { Tolerance::Exact };
     let origin = if let Some(sql) = &sql {
@@ -89,6 +93,7 @@ pub(super) fn successor(
             repeats_restore && job.restore.as_ref().is_some_and(|restore| restore.allow_non_restored_state);
         let mut plan = stored_plan(job)?;
         plan.graph.name.clone_from(&name);
+        plan.graph.options.holds_input = holds_input;
         if !repeats_restore {
             stored::withdraw_consent(&mut plan.graph);
         }
@@ -149,6 +154,19 @@ fn check_resync(job: &JobRecord, resync: &pb::Resync, has_script: bool) -> Resul
             .with_hint("Run `weir resync` without --prune first."));
     }
     Ok(())
+}
+
+/// Returns the record of an ended job as its successor would have it, so that an update can be planned in advance.
+pub(super) fn as_resumed(job: JobRecord) -> Result<JobRecord> {
+    if job.import.is_some() || job.graph.options.table_group.is_some() || job.state == JobState::Finished {
+        let message = format!("job {} is {}, and cannot be resumed by an update", job.id, job.state);
+        return Err(Error::new(Code::FailedPrecondition, message).with_hint("Run `weir resume` first."));
+    }
+    let mut graph = stored_plan(&job)?.graph;
+    graph.options.holds_input = true;
+    let mut resumed = JobRecord { graph, state: JobState::Created, failures: Default::default(), ..job };
+    resumed.output.ending = None;
+    Ok(resumed)
 }
 
 /// Returns a job's plan at its target parallelism.

@@ -14,7 +14,7 @@ use weir_types::{Code, Error, Result};
 use super::context::Context;
 use super::jobs::request_id;
 use super::pending::answer;
-use super::{Then, jobs};
+use super::{Then, jobs, suspension};
 use crate::access::AccessScope;
 use crate::cluster::metadata::now;
 use crate::disconnect::WaitingCalls;
@@ -23,7 +23,6 @@ use crate::planning::updates::{UpdateOrder, commit_warning, cut_notices, partial
 
 pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: UpdateCaller, to: Answer<pb::JobUpdate>) {
     let plan_only = request.plan_only;
-    let checks_quotas = plan_only && !request.skips_quotas;
     if !plan_only && let Some(reply) = request_id(&request.request_id).ok().and_then(|id| cx.answered(&id)) {
         let reused = || Error::invalid("the request id was already used for a different request");
         return answer(to, reply.and_then(|applied| update_view(cx, &applied.job.ok_or_else(reused)?)));
@@ -32,6 +31,8 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
         Ok(order) => order,
         Err(error) => return answer(to, Err(error)),
     };
+    let checks_quotas = plan_only && !order.request.skips_quotas && !order.has_ended;
+    let has_ended = order.has_ended;
     let planner = cx.services().planner.clone();
     let owner = order.request.owner.clone();
     cx.work(async move {
@@ -58,6 +59,7 @@ pub(super) fn update(cx: &mut Context, request: pb::UpdateJobRequest, caller: Up
                 number: update.number,
                 state: "PLANNED".to_owned(),
                 steps: update.steps.iter().map(to_client::update_step).collect(),
+                can_hold_input: has_ended && update.plan.obstacle_to_held_input(update.number).is_none(),
                 warnings,
                 new_streams,
                 keeps_results,
@@ -75,6 +77,8 @@ fn update_order(cx: &mut Context, request: pb::UpdateJobRequest, caller: &Update
         &pb::JobRequest { job: request.job.clone(), namespace: request.namespace.clone(), ..pb::JobRequest::default() },
     )?;
     let job = cx.state(|state| state.job(&id).cloned())?;
+    let has_ended = request.resumes && request.plan_only && job.state.is_terminal();
+    let job = if has_ended { suspension::as_resumed(job)? } else { job };
     let number = job.next_update()?;
     if !request.plan_only {
         cx.state(|state| state.check_not_undoing(&job))?;
@@ -82,6 +86,7 @@ fn update_order(cx: &mut Context, request: pb::UpdateJobRequest, caller: &Update
     Ok(UpdateOrder {
         id: request_id(&request.request_id)?,
         number,
+        has_ended,
         scope: AccessScope::new(&cx.services().config.access, caller.caller.clone(), &job.namespace),
         caller: caller.caller.clone(),
         slots: cx.core().scheduler().slots_within_reach(&id),

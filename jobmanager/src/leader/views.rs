@@ -83,6 +83,10 @@ pub(super) fn waiting_for(cx: &Context, record: &JobRecord) -> Vec<String> {
         waits.push(output_wait(cx, record));
     }
     waits.extend(cx.core().unread(&record.id));
+    if record.graph.options.holds_input && record.next_update().is_ok() {
+        waits
+            .push("the update for which it was resumed; repeat that command, or suspend and resume the job".to_owned());
+    }
     let lacks_store = cx.services().store_is_away.load(Ordering::Relaxed) && record.graph.has_streams();
     if lacks_store && !record.state.is_terminal() {
         waits.push(format!("the stream store at {}, which does not answer", cx.services().config.store_address));
@@ -145,6 +149,7 @@ fn summary(record: &JobRecord) -> pb::JobSummary {
         out_of_sync: None,
         schedule_failure: None,
         awaits_repair: false,
+        holds_input: record.graph.options.holds_input,
         activity: None,
     }
 }

@@ -235,8 +235,18 @@ impl Planner {
     /// Returns the tables of `plan` that cannot be read or written. It prepares the others for the step from `old`.
     async fn obstacles(&self, job: &JobRecord, old: &Replication, mut plan: Replication) -> Result<Obstacles> {
         let store = &self.store.only(job.store.as_ref())?;
+        let mut obstacles = Obstacles::default();
+        // A row filter can refer to a column that no longer exists.
+        for table in plan.tables.iter().filter(|table| !plan.discovery.filters_of(table).is_empty()) {
+            let alone = Replication { tables: vec![table.clone()], ..plan.clone() };
+            let planned = Box::pin(self.replication_graph(job, &alone)).await.map(drop);
+            planned.or_else(|error| obstacles.add(table.qualified_name(), error))?;
+        }
+        if !obstacles.0.is_empty() {
+            return Ok(obstacles);
+        }
         let (graph, _) = Box::pin(self.replication_graph(job, &plan)).await?;
-        let mut obstacles = Box::pin(replications::prepare_in_time(&graph, &mut plan, Some(old))).await?.obstacles;
+        obstacles = Box::pin(replications::prepare_in_time(&graph, &mut plan, Some(old))).await?.obstacles;
         let own = BTreeSet::from([job.id.clone()]);
         // A job that was resumed for a resync may have lost its slot, which only the whole plan may create.
         let has_slot = scans(&job.graph).all(|(_, scan)| !scan.connector.is_halted());

@@ -8,12 +8,13 @@ use weir_connector_control::replication::{
 };
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS, URL};
-use weir_connector_kinds::replication::{Discovery, PlannedTypes, Replication, endpoints};
+use weir_connector_kinds::replication::{Discovery, PlannedTypes, Replication, TargetKind, endpoints};
 use weir_coordination::metadata::JobRecord;
 use weir_sql::{FileSchemas, PlanContext, PlanStep};
 use weir_types::connector::MASK;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::ids::JobId;
+use weir_types::update::OutputHistory;
 use weir_types::{Error, Result};
 
 use super::Planner;
@@ -105,6 +106,13 @@ pub(super) fn schemas_for_update(old: &JobGraph, new: &JobGraph, found: &FileSch
         None => (request.clone(), Result::clone(reply)),
     };
     is_different.then(|| found.iter().map(updated).collect())
+}
+
+/// Lets tables return to a replication. In a database, such a table has a new target, or one that is pruned after its copy.
+pub(super) fn forget_former_targets(graph: &JobGraph, output: &mut OutputHistory) {
+    if Replication::of(graph).is_some_and(|plan| plan.discovery.target != TargetKind::Topics) {
+        output.former_sinks.clone().iter().for_each(|table| output.forget_table(table));
+    }
 }
 
 /// Recommends a resync for a replication that cannot be resumed, because its source has probably been altered.

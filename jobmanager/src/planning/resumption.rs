@@ -23,13 +23,11 @@ use crate::snapshots::migrations::unfilled_warning;
 use crate::snapshots::restore::OpenedSnapshot;
 use crate::tables::output;
 
-const REBUILD_HINT: &str = "Resume with the old query, using TRY_CAST or 'error-handling.mode' = 'log' on the source to pass \
-    bad input, and then run `weir update`. With -n, the state is kept, but results are wrong wherever the edit changes an \
-    existing row.";
+const REBUILD_HINT: &str = "`weir update JOB SCRIPT --resume` rebuilds the state. With -n, the state is kept, but results \
+    are wrong wherever the edit changes an existing row.";
 
-/// The remedy that needs no running job, unlike `weir update`.
-const RECOMPUTE_HINT: &str = "To compute the results again from the input, drop a materialized table and create it again, or \
-    submit the script of another job with `weir run`.";
+const RECOMPUTE_HINT: &str = "To compute the results again from the input, run `weir update JOB SCRIPT --resume`, or drop a \
+    materialized table and create it again.";
 
 /// The warning for a job that is resumed although it has never had a snapshot.
 pub(super) const NO_SNAPSHOT: &str = "the job never completed a snapshot, so it starts again with empty state";
@@ -92,10 +90,7 @@ pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>)
     let mut tables = restored.plan.operators.iter().flat_map(|operator| &operator.tables);
     let has_retyped_state = tables.any(|table| table.changes.iter().any(is_retyped));
     restored.plan.check().map_err(|error| match error.code {
-        Code::FailedPrecondition if has_retyped_state => error.with_hint(format!(
-            "{RECOMPUTE_HINT} Alternatively, resume with the old types and 'error-handling.mode' = 'ignore' on the source, \
-             and then change the types with `weir update`, which needs a running job."
-        )),
+        Code::FailedPrecondition if has_retyped_state => error.with_hint(RECOMPUTE_HINT),
         _ => error,
     })?;
     let mut differences = restored.differences.clone();
@@ -104,13 +99,11 @@ pub(super) fn check_exact(restored: &Planned, unfilled_sinks: &BTreeSet<String>)
         return Ok(());
     }
     let hint = if restored.differences.is_empty() {
-        "If the table has the earlier rows at another address, or does not need them, add --from-now. To fill it, resume with \
-         the old table and then run `weir update`.".to_owned()
+        "If the table has the earlier rows at another address, or does not need them, add --from-now. To fill it, run \
+         `weir update JOB SCRIPT --resume`."
+            .to_owned()
     } else {
-        format!(
-            "Resume with the old query, using TRY_CAST or dead letters to pass bad input, and then run `weir update`. \
-         To apply the edit only to new rows, add --from-now. {RECOMPUTE_HINT}"
-        )
+        format!("{RECOMPUTE_HINT} To apply the edit only to new rows, add --from-now.")
     };
     Err(Error::new(Code::FailedPrecondition, "the job's state and results do not fit the new script")
         .with_detail(differences.join("\n"))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use weir_connector_control::Names;
 use weir_connector_control::replication::Evolution;
-use weir_connector_kinds::replication::{Replication, TargetKind};
+use weir_connector_kinds::replication::Replication;
 use weir_coordination::leader::SlotProtector;
 use weir_coordination::metadata::{JobRecord, JobVersion, NewUpdate, UpdatePlan};
 use weir_coordination::update::{
@@ -21,7 +21,7 @@ use weir_types::snapshot::OperatorSnapshot;
 use weir_types::{Code, Error, Result};
 
 use super::following::{Followed, KnownFailures, is_stateless, scans, unaffected_operators, without_operators};
-use super::{Planner, stored};
+use super::{Planner, replications, stored};
 use crate::tables::{checks, extents, identities, sources};
 
 /// A request for a resync, by a user or by the leader.
@@ -122,10 +122,7 @@ impl Planner {
         for table in Box::pin(identities::emptied_tables(store, &graph, &identities, &output)).await {
             output.forget_table(&table);
         }
-        // A table that returns to a database has a new target, or one that is pruned after its copy.
-        if evolution.is_some_and(|evolution| evolution.next.discovery.target != TargetKind::Topics) {
-            output.former_sinks.clone().iter().for_each(|table| output.forget_table(table));
-        }
+        replications::forget_former_targets(&graph, &mut output);
         let unchanged = continued_operators(&graph, altered, &halted)?;
         let owner = job.owner.clone();
         let job = Arc::new(job);

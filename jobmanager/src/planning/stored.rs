@@ -52,6 +52,7 @@ pub(super) fn check_unmasked<'a>(
 pub(crate) fn redeployed(graph: &JobGraph, parallelism: Parallelism) -> Result<JobGraph> {
     let mut graph = graph.clone().at_parallelism(parallelism)?;
     graph.options.state_migrations.clear();
+    graph.options.holds_input = false;
     Ok(graph)
 }
 

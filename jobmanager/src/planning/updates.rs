@@ -50,6 +50,8 @@ pub(crate) struct UpdateOrder {
     pub(crate) request: pb::UpdateJobRequest,
     pub(crate) job: JobRecord,
     pub(crate) number: u32,
+    /// Whether `job` stands for the successor that an ended job would get.
+    pub(crate) has_ended: bool,
     pub(crate) caller: Arc<Caller>,
     pub(crate) scope: AccessScope,
     /// The slots that the job can use, including its own.
@@ -146,7 +148,20 @@ impl NewScript {
 
 impl Planner {
     /// Plans an update, and returns it with the warnings for the user.
-    pub(crate) async fn plan_update(&self, mut order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
+    pub(crate) async fn plan_update(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
+        let UpdateOrder { request, job, scope, .. } = &order;
+        if !request.plan_only && !request.earlier_scripts.is_empty() {
+            return Err(Error::invalid("only a plan can assume earlier scripts"));
+        }
+        let planner = Box::pin(self.after(&request.earlier_scripts, &request.owner, &job.namespace, scope)).await?;
+        Box::pin(planner.plan_own_update(order)).await.map_err(|error| {
+            // Any other check may have failed only because the earlier scripts have not been deployed.
+            let is_known = planner.assumed_tables.is_empty() || update::is_obstacle(&error);
+            if is_known { error } else { Error { code: Code::Unsupported, ..error } }
+        })
+    }
+
+    async fn plan_own_update(&self, mut order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
         let UpdateOrder { request, job, scope, .. } = &order;
         if let Some(resync) = &request.resync {
             let planned = Box::pin(self.plan_resync(ResyncOrder::requested(&order, resync)?)).await?;
@@ -242,6 +257,7 @@ impl Planner {
             recipe,
         };
         warnings.extend(self.node.read(|machine| restart_loop_warning(&machine.0, job, &plan, *number)));
+        warnings.extend(check_held_input(&order, &plan)?);
         Ok((
             NewUpdate { request: id.clone(), job: job.id.clone(), number: *number, plan: Arc::new(plan), steps },
             warnings,
@@ -265,6 +281,7 @@ impl Planner {
         for table in Box::pin(identities::emptied_tables(store, &graph, &script.identities, &output)).await {
             output.forget_table(&table);
         }
+        replications::forget_former_targets(&graph, &mut output);
         let interrupted = if order.request.rollback && tolerance == Tolerance::Exact {
             update::interrupted_captures(&job, &graph, &output, &script.identities)
         } else {
@@ -461,6 +478,18 @@ fn blocked_output(job: &JobRecord, cause: &Error) -> Error {
 /// Returns the warning for an update that waits for a commit which has failed with `cause`.
 pub(crate) fn commit_warning(cause: &Error) -> String {
     format!("the update waits until the job's output is committed (see `weir job show`): {}", cause.message)
+}
+
+/// Returns a warning if an ended job must read input before its update. Rejects that update if the job holds its input.
+fn check_held_input(order: &UpdateOrder, plan: &UpdatePlan) -> Result<Option<String>> {
+    let obstacle = plan.obstacle_to_held_input(order.number).filter(|_| order.job.graph.options.holds_input);
+    let Some(obstacle) = obstacle else { return Ok(None) };
+    if order.has_ended {
+        return Ok(Some(format!("the old version reads new input until the switch, because {obstacle}")));
+    }
+    let id = &order.job.id;
+    Err(Error::new(Code::FailedPrecondition, format!("job {id} must read its input first, because {obstacle}"))
+        .with_hint(format!("Run `weir suspend {id}`, and then repeat the update with --resume.")))
 }
 
 /// Describes how a job that keeps failing is updated.

@@ -35,7 +35,8 @@ pub(crate) fn with_plan(state: &State, caller: &Caller, namespace: &str, graph: 
 fn is_same_plan(stored: &JobGraph, new: &JobGraph) -> bool {
     // A job records these facts about itself, and keeps its parallelism.
     let declared = |graph: &JobGraph| {
-        let mut options = JobOptions { parallelism: new.options.parallelism, ..graph.options.clone() };
+        let mut options =
+            JobOptions { parallelism: new.options.parallelism, holds_input: false, ..graph.options.clone() };
         options.overrides.clear();
         options.state_migrations.clear();
         options.other.retain(|key, _| !key.starts_with(RECORDED_IDENTITY));

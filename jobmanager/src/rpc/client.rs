@@ -102,7 +102,11 @@ impl Client for Service {
         request.request_id.clear();
         let subject = self.authorizer.admit(&call_context, &mut request).await.map_err(status)?;
         let reach = self.authorizer.reach(&call_context, &request.namespace);
-        let planned = super::earlier_scripts::plan(&self.planner, &request, &reach).await;
+        let planned = async {
+            let pb::SubmitRequest { earlier_scripts, owner, namespace, .. } = &request;
+            self.planner.after(earlier_scripts, owner, namespace, &reach).await?.plan(&request, &reach).await
+        };
+        let planned = Box::pin(planned).await;
         let planned = self.authorizer.audit_denial(&call_context, &subject, planned).await.map_err(status)?;
         let new_streams = match &planned.graph {
             Some(graph) => self.planner.new_streams_view(graph).await,
@@ -282,6 +286,15 @@ impl Client for Service {
 
     async fn read_job_log(&self, request: Request<pb::JobRequest>) -> Result<Response<pb::JobLog>, Status> {
         self.ask(request, Asked::Log).await
+    }
+
+    async fn cut_over(&self, request: Request<pb::CutOverRequest>) -> Result<Response<pb::Cutover>, Status> {
+        let (call_context, request) = visited(request)?;
+        self.leader.events().await.map_err(status)?;
+        let node = self.planner.node();
+        let caller = call_context.caller.clone();
+        let run = |request| async move { super::cutover::run(&node, &caller, request).await };
+        reply(self.authorizer.pass(&call_context, request, run).await)
     }
 
     async fn import_jobs(

@@ -362,7 +362,7 @@ impl Drop for UpdateGuard {
 }
 
 /// Returns a job, or its newest successor.
-fn latest<'a>(state: &'a State, job: &JobId) -> Option<&'a JobRecord> {
+pub(super) fn latest<'a>(state: &'a State, job: &JobId) -> Option<&'a JobRecord> {
     let successor = |job: &&JobRecord| {
         let mut others = job.state.is_terminal().then(|| state.jobs.values())?;
         others.find(|other| other.predecessor.as_ref() == Some(&job.id))

@@ -9,6 +9,7 @@ use weir_sql::{TableAction, TableStatement};
 use weir_types::materialized::MaterializedTable;
 use weir_types::{Code, Error, Result};
 
+use super::group_edits::latest;
 use super::group_tables::{is_all_frozen, stored_table};
 use super::job_statements::as_call;
 use super::statements::Statements;
@@ -157,9 +158,56 @@ impl Statements {
                 request.options = named.job.graph.options.overrides.into_iter().chain(request.options).collect();
             }
         }
+        if request.resumes && request.resync.is_none() {
+            return Box::pin(self.resume_and_update(context, request)).await;
+        }
+        self.update_whole_job(context, request).await
+    }
+
+    async fn update_whole_job(&self, context: &CallContext, request: pb::UpdateJobRequest) -> Result<pb::JobUpdate> {
         let (_connected, disconnect) = disconnect::signal();
         let caller = UpdateCaller { caller: context.caller.clone(), disconnect };
         self.authorizer.ask(context, request, move |request, to| Request::Update(Box::new(request), caller, to)).await
+    }
+
+    /// Updates a job, and resumes it first if it has ended. The update is planned before that, so a rejected one starts no job.
+    /// A retry finds the successor, and sends the same request for it.
+    async fn resume_and_update(&self, context: &CallContext, request: pb::UpdateJobRequest) -> Result<pb::JobUpdate> {
+        let latest = self.node.read(|Machine(state)| {
+            let named = state.find_job_as(&context.caller.rights, &request.job, request.namespace.as_deref()).ok()?;
+            latest(state, &named.id).map(|job| (job.id.to_string(), job.name == request.job, job.state.is_terminal()))
+        });
+        let Some((mut job, is_named, has_ended)) = latest else { return self.update_whole_job(context, request).await };
+        let mut warnings = Vec::new();
+        if has_ended {
+            let planning = pb::UpdateJobRequest {
+                request_id: uuid::Uuid::new_v4().simple().to_string(),
+                job: job.clone(),
+                plan_only: true,
+                ..request.clone()
+            };
+            let plan = self.update_whole_job(context, planning).await?;
+            let resumption = pb::ResumeJobRequest {
+                request_id: uuid::Uuid::new_v4().simple().to_string(),
+                job,
+                owner: request.owner.clone(),
+                plan_only: request.plan_only,
+                skips_quotas: request.skips_quotas,
+                holds_input: plan.can_hold_input,
+                ..Default::default()
+            };
+            let resumed = self.resume_whole_job(&as_call(context, "ResumeJob")?, resumption).await?;
+            warnings = [resumed.warnings, plan.warnings.clone()].concat();
+            if request.plan_only {
+                return Ok(pb::JobUpdate { warnings, ..plan });
+            }
+            job = resumed.job_id;
+        }
+        let request = if is_named { request } else { pb::UpdateJobRequest { job, ..request } };
+        let mut update = self.update_whole_job(context, request).await?;
+        warnings.retain(|warning| !update.warnings.contains(warning));
+        update.warnings.extend(warnings);
+        Ok(update)
     }
 
     /// Returns the script that a group gets from a call with `script`. If the call names a table, the script can change only

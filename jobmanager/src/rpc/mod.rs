@@ -6,7 +6,7 @@ mod catalogue_drops;
 mod catalogue_edits;
 mod client;
 mod coordinator;
-mod earlier_scripts;
+mod cutover;
 mod forecast;
 mod group_creation;
 mod group_edits;

@@ -4,6 +4,7 @@ from ._client import Client
 from ._errors import WeirError
 from ._models import (
     Appended,
+    Cutover,
     Job,
     JobUpdate,
     JobVersion,
@@ -20,6 +21,7 @@ from ._results import Result
 __all__ = [
     "Appended",
     "Client",
+    "Cutover",
     "Job",
     "JobUpdate",
     "JobVersion",

@@ -14,6 +14,7 @@ from urllib.parse import quote
 from ._errors import WeirError
 from ._models import (
     Appended,
+    Cutover,
     Job,
     JobUpdate,
     JobVersion,
@@ -195,19 +196,29 @@ class Client:
         options: Mapping[str, str] | None = None,
         plan_only: bool = False,
         from_now: bool = False,
+        resume: bool = False,
         idempotency_key: str | None = None,
     ) -> JobUpdate:
-        """Starts to replace the script of a running job, or only plans that. `wait_for_update` awaits the outcome."""
-        body = {"sql": sql, "options": dict(options or {}), "plan_only": plan_only, "from_now": from_now}
+        """Starts to replace the script of a running job, or only plans that. `wait_for_update` awaits the outcome.
+
+        With `resume`, a job that has ended continues as a new job, whose id the result has.
+        """
+        body = {"sql": sql, "options": dict(options or {}), **_update_flags(plan_only, from_now, resume)}
         update = self._control(job, "update", body, idempotency_key)
         report_warnings(update)
         return JobUpdate.from_json(update)
 
     def rollback(
-        self, job: Job | str, *, plan_only: bool = False, from_now: bool = False, idempotency_key: str | None = None
+        self,
+        job: Job | str,
+        *,
+        plan_only: bool = False,
+        from_now: bool = False,
+        resume: bool = False,
+        idempotency_key: str | None = None,
     ) -> JobUpdate:
         """Like `update`, but returns the job to its previous version."""
-        update = self._control(job, "rollback", {"plan_only": plan_only, "from_now": from_now}, idempotency_key)
+        update = self._control(job, "rollback", _update_flags(plan_only, from_now, resume), idempotency_key)
         report_warnings(update)
         return JobUpdate.from_json(update)
 
@@ -224,6 +235,10 @@ class Client:
         update = self._control(job, "resync", body, idempotency_key)
         report_warnings(update)
         return JobUpdate.from_json(update)
+
+    def cutover(self, job: Job | str, *, plan_only: bool = False) -> Cutover:
+        """Gives the targets of a replicated database the indexes and sequences of its source."""
+        return Cutover.from_json(self._control(job, "cutover", {"plan_only": plan_only}, None))
 
     def wait_for_update(self, job: Job | str, *, timeout: float | None = None) -> JobUpdate:
         """Waits until the latest update of a job has completed.
@@ -455,6 +470,11 @@ class Client:
 
 def _id(resource: Job | Snapshot | str) -> str:
     return resource if isinstance(resource, str) else resource.id
+
+
+def _update_flags(plan_only: bool, from_now: bool, resume: bool) -> JsonObject:
+    # An earlier server rejects a field that it does not know.
+    return {"plan_only": plan_only, "from_now": from_now, **({"resume": True} if resume else {})}
 
 
 def _segment(resource: Job | Snapshot | str) -> str:

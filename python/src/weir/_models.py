@@ -67,6 +67,14 @@ class JobUpdate(_Resource):
 
 
 @dataclass(frozen=True)
+class Cutover(_Resource):
+    """The result of a cutover. Each step has the members `object`, `outcome`, `statements` and `error`."""
+
+    job_id: str
+    steps: list[JsonObject]
+
+
+@dataclass(frozen=True)
 class Snapshot(_Resource):
     """A checkpoint or savepoint at the time of a request."""
 

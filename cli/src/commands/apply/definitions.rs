@@ -15,19 +15,28 @@ use crate::sql::statements::{split, words};
 pub(super) struct Definitions(BTreeMap<String, String>);
 
 impl Definitions {
-    /// Adds the statements of a file if all of them are definitions, and returns whether they are.
+    /// Adds the statements of a file if all of them are definitions, and returns whether they are. That includes a file whose
+    /// statements are all commented out.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if a name is already defined.
+    /// `INVALID_ARGUMENT` if a name is already defined, or if the other statements only set options.
     pub(super) fn add_file(&mut self, text: &str) -> Result<bool> {
         let mut found = Vec::new();
+        let mut has_settings = false;
         for statement in split(text) {
             match names::declared(statement.text) {
                 Some(declared) if declared.kind == DeclaredKind::Definition => {
                     found.push((declared.name, statement.text))
                 }
+                _ if words(statement.text, 1) == ["SET"] => has_settings = true,
                 _ => return Ok(false),
             }
+        }
+        if has_settings {
+            return Err(Error::invalid("the file has SET statements, but nothing to run").with_hint(
+                "Move them to the scripts that need them, where a variable can supply a common value. To remove a job, \
+                 delete its file or comment out all of it.",
+            ));
         }
         for (name, statement) in &found {
             if self.0.insert(name.clone(), (*statement).to_owned()).is_some() {
@@ -36,7 +45,7 @@ impl Definitions {
                 ));
             }
         }
-        Ok(!found.is_empty())
+        Ok(true)
     }
 
     /// Returns a script with the definitions that it uses and does not declare itself. They follow its leading `SET`
@@ -107,7 +116,8 @@ mod tests {
         assert_eq!(definitions.add_file(shared), Ok(true));
         let own = "CREATE TABLE sink (b INT); INSERT INTO sink SELECT * FROM large;";
         assert_eq!(definitions.add_file(own), Ok(false));
-        assert_eq!(definitions.add_file("-- Nothing."), Ok(false));
+        assert_eq!(definitions.add_file("-- Nothing."), Ok(true));
+        assert!(definitions.add_file("SET 'a' = 'b'; CREATE TABLE other (a INT)").is_err());
         assert_eq!(
             definitions.included_in(&format!("SET 'a' = 'b';\n{own}")),
             format!(

@@ -12,7 +12,7 @@ use super::script::Script;
 use super::{ApplyRun, Settings};
 use crate::artifacts::Uploader;
 use crate::commands::run::{add_working_directory, follow};
-use crate::commands::show::job_state;
+use crate::commands::show::{has_ended, job_state};
 use crate::commands::update;
 use crate::connect::{self, JobManager};
 
@@ -33,7 +33,7 @@ impl<'a> Deployment<'a> {
         let mut text = text.to_owned();
         let uploader = Uploader { global: run.global, owner: &run.owner, namespace: &run.namespace };
         uploader.upload_script_files(&mut text, &run.args.directory).await?;
-        let script = Script::new(&run.namespace, name, text);
+        let script = Script::new(&run.namespace, name, text, &run.directory.shared_names(name));
         let mut options = Settings::new();
         add_working_directory(run.global, &mut options);
         if let Some(current) = options.get_mut(WORKING_DIRECTORY) {
@@ -157,14 +157,39 @@ impl<'a> Deployment<'a> {
         pb::ResumeJobRequest { sql: None, options: Settings::new(), inheritance, from_now: false, ..request }
     }
 
-    /// Returns the plan of the update that would give a job the script. Quotas are not checked.
-    pub(super) async fn plan_update(&self, job: &ObservedJob) -> Result<pb::JobUpdate> {
-        let request = self.update_request(connect::request_id(), job).await;
+    /// Returns the plan of the update that would give a job the script after `earlier_scripts`. Quotas are not checked.
+    pub(super) async fn plan_update(
+        &self,
+        job: &ObservedJob,
+        earlier_scripts: Vec<pb::EarlierScript>,
+    ) -> Result<pb::JobUpdate> {
+        let request = self.update_request(connect::request_id(), job, earlier_scripts).await;
         connect::ask(self.run.global, request, update::start).await
     }
 
+    /// Returns whether an ended job must be updated, because its state does not fit the script as it is.
+    pub(super) async fn needs_update_to_resume(&self, job: &ObservedJob) -> bool {
+        if job.has_script(&self.script) || job.resume_snapshot.is_none() || job.summary.name != self.name {
+            return false;
+        }
+        // An update corrects the sinks as far as it can, so it is better than a resumption from now on.
+        let request = pb::ResumeJobRequest {
+            plan_only: true,
+            skips_quotas: true,
+            from_now: false,
+            ..self.resumption(connect::request_id(), job)
+        };
+        let resume = |mut jobmanager: JobManager, request| async move { jobmanager.resume_job(request).await };
+        connect::ask(self.run.global, request, resume).await.is_err() && self.plan_update(job, Vec::new()).await.is_ok()
+    }
+
     /// Returns the request that plans an update, or a rollback if that has the same effect.
-    async fn update_request(&self, request_id: String, job: &ObservedJob) -> pb::UpdateJobRequest {
+    async fn update_request(
+        &self,
+        request_id: String,
+        job: &ObservedJob,
+        earlier_scripts: Vec<pb::EarlierScript>,
+    ) -> pb::UpdateJobRequest {
         let request = pb::UpdateJobRequest {
             request_id,
             job: job.summary.id.clone(),
@@ -172,6 +197,8 @@ impl<'a> Deployment<'a> {
             from_now: self.is_from_now,
             plan_only: true,
             skips_quotas: true,
+            resumes: has_ended(job.summary.state()),
+            earlier_scripts,
             ..pb::UpdateJobRequest::default()
         };
         // A rollback can continue from the savepoint of the previous version, and so needs less input than an update.
@@ -201,10 +228,15 @@ impl<'a> Deployment<'a> {
         };
         let rescale = rescale_to.map(|to| format!(", and the parallelism becomes {to}")).unwrap_or_default();
         outcome.set(Action::Update, format!("{cause} has changed{rescale}"));
-        let request = self.update_request(request_id, job).await;
+        let request = self.update_request(request_id, job, Vec::new()).await;
         let request = pb::UpdateJobRequest { plan_only: args.plan, skips_quotas: args.plan, ..request };
         if request.rollback {
             outcome.set(Action::Update, format!("it returns to its previous version{rescale}"));
+        }
+        let resumes = request.resumes;
+        if resumes && self.script.edited_parallelism(&job.current).is_some() {
+            let message = format!("job {} has ended, and cannot be rescaled while its state is rebuilt", self.name);
+            return Err(Error::new(Code::Unsupported, message).with_hint("Edit the parallelism in a later commit."));
         }
         // The rescale comes first, because the edit of the parallelism cannot be seen once the script is stored.
         if let Some(to) = rescale_to.filter(|_| !args.plan) {
@@ -214,7 +246,9 @@ impl<'a> Deployment<'a> {
         let update = connect::ask(global, request, update::start).await?;
         outcome.steps.clone_from(&update.steps);
         outcome.warnings.extend(update.warnings.clone());
-        let change = Change::Update(forecast::job(&job.summary.id, rescale_to));
+        outcome.job_id = Some(update.job_id.clone());
+        let changed = forecast::job(&job.summary.id, rescale_to);
+        let change = if resumes { Change::Resume(changed) } else { Change::Update(changed) };
         forecast::add_with_streams(self.run, change, update.new_streams.clone()).await?;
         Ok((!args.plan).then_some(update))
     }

@@ -3,7 +3,7 @@
 //! Symbolic links are followed and hidden entries are ignored, because Kubernetes mounts a ConfigMap as links into a
 //! hidden directory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use weir_types::quota::{QuotaDimension, QuotaLevel, QuotaLimits};
 use weir_types::{Error, Result};
 
 use super::definitions::Definitions;
+use super::names;
 use super::variables::Variables;
 use crate::commands::run::read_script;
 use crate::connect::timeout_ms;
@@ -26,6 +27,10 @@ const LIMITS_FILE: &str = "namespace.toml";
 pub(super) struct Directory {
     /// The scripts, by job name. They include the shared definitions that they use, and the values of their variables.
     pub(super) scripts: BTreeMap<String, String>,
+    /// The names that each script declares in its own file.
+    own_names: BTreeMap<String, BTreeSet<String>>,
+    /// The subdirectories that have scripts, which are not deployed.
+    pub(super) skipped: Vec<PathBuf>,
     /// Whether a job should be suspended, for the jobs that declare it.
     pub(super) suspended: BTreeMap<String, bool>,
     pub(super) quotas: BTreeMap<QuotaLevel, QuotaLimits>,
@@ -74,7 +79,10 @@ impl Directory {
             if file.ends_with(LIMITS_FILE) {
                 directory.has_limits_file = true;
                 directory.add_limits(config::read(&file)?, namespace)?;
-            } else if file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
+            } else if file.is_dir() {
+                let has_scripts = visible_entries(&file).is_ok_and(|entries| entries.iter().any(|it| is_script(it)));
+                directory.skipped.extend(has_scripts.then_some(file));
+            } else if is_script(&file) {
                 let in_file =
                     |error: Error| Error { message: format!("{}: {}", file.display(), error.message), ..error };
                 let text = variables.expand(read_script(&file)?.trim_start_matches('\u{feff}')).map_err(in_file)?;
@@ -90,6 +98,12 @@ impl Directory {
         Ok(directory)
     }
 
+    /// Returns the names of the shared definitions that a script has received.
+    pub(super) fn shared_names(&self, job: &str) -> BTreeSet<String> {
+        let Some((script, own)) = self.scripts.get(job).zip(self.own_names.get(job)) else { return BTreeSet::new() };
+        &declared_names(script) - own
+    }
+
     /// Rejects a directory that declares nothing. Its path is probably wrong, and pruning would stop every job.
     pub(super) fn check_prunable(&self, path: &Path) -> Result<()> {
         if self.scripts.is_empty() && !self.has_limits_file {
@@ -103,6 +117,7 @@ impl Directory {
         let stem = || file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         let name = weir_sql::assigned_settings(&text).remove("pipeline.name");
         let name = name.unwrap_or_else(stem).trim().to_owned();
+        self.own_names.insert(name.clone(), declared_names(&text));
         if self.scripts.insert(name.clone(), text).is_some() {
             return Err(Error::invalid(format!("{} is the second script for the job {name}", file.display()))
                 .with_hint("Give each script its own 'pipeline.name', or remove that option."));
@@ -131,6 +146,14 @@ impl Directory {
         }
         Ok(())
     }
+}
+
+fn is_script(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql"))
+}
+
+fn declared_names(script: &str) -> BTreeSet<String> {
+    names::all_declared(script).into_iter().map(|declared| declared.name).collect()
 }
 
 fn visible_entries(path: &Path) -> Result<Vec<PathBuf>> {
@@ -183,6 +206,9 @@ fn limit(dimension: QuotaDimension, text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
+    const JOB: &str = "INSERT INTO t SELECT 1";
+    const NAMED_JOB: &str = "SET 'pipeline.name' = 'b'; INSERT INTO t SELECT 1";
+
     fn read(files: &[(&str, &str)]) -> Result<Directory> {
         let root = tempfile::tempdir().unwrap();
         std::fs::create_dir(root.path().join("..data")).unwrap();
@@ -196,7 +222,8 @@ mod tests {
     #[test]
     fn a_mounted_config_map_gives_scripts_quotas_and_policies() {
         let limits = "[quota]\nslots = 8\nbytes = \"1KiB\"\n[jobs.a.policy]\nevery = \"1min\"\n[jobs.b.quota]\n";
-        let files = [("a.sql", ""), ("x.sql", "SET 'pipeline.name' = 'b';"), (".c.sql", ""), (LIMITS_FILE, limits)];
+        let files =
+            [("a.sql", JOB), ("x.sql", NAMED_JOB), (".c.sql", JOB), ("d.sql", "-- Off."), (LIMITS_FILE, limits)];
         let directory = read(&files).unwrap();
         assert_eq!(Vec::from_iter(directory.scripts.keys()), ["a", "b"]);
         let level = |text: &str| text.parse::<QuotaLevel>().unwrap();
@@ -208,7 +235,7 @@ mod tests {
 
     #[test]
     fn duplicate_names_unreadable_names_and_invalid_limits_are_rejected() {
-        assert!(read(&[("a.sql", ""), ("b.sql", "SET 'pipeline.name' = 'a';")]).is_err());
+        assert!(read(&[("b.sql", JOB), ("c.sql", NAMED_JOB)]).is_err());
         assert!(read(&[("a.sql", "SET 'pipeline.name' = 'b'; SELECT 'unterminated")]).is_err());
         for limits in ["[quota]\nslot = 1", "[quota]\nslots = -1", "[policy]\nkeep = 1", "[quotas]"] {
             assert!(read(&[(LIMITS_FILE, limits)]).is_err(), "{limits}");

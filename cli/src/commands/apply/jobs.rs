@@ -145,6 +145,9 @@ async fn converge(
             Some(step) => step,
             None => plan::step(name, script, &observed, run.may_start_empty(name))?,
         };
+        let may_update = step == Step::Resume && !run.may_start_empty(name);
+        let needs_update = may_update && Box::pin(deployment.needs_update_to_resume(job)).await;
+        let step = if needs_update { Step::Update { rescale_to: None } } else { step };
         // The id of a new job's request must differ from that of an earlier job with the same script.
         let earlier_job = if let Observed::Forgotten(writer) = &observed { &writer.job_id } else { &job.summary.id };
         let updates = job.update.as_ref().map_or(0, |update| update.number);
@@ -226,8 +229,8 @@ async fn start_without_state(
     if !run.may_start_empty(name) {
         let remedy = match (&job.resume_snapshot, &rejection.hint) {
             (Some(_), _) if !job.may_have_script(&deployment.script) => format!(
-                "To rebuild the state, run `weir resume {id}` and then this command again. To apply the edit only to \
-                 new rows, add --from-now {name}."
+                "`weir update {id} SCRIPT --resume --plan` shows why its state cannot be rebuilt. To apply the edit only \
+                 to new rows, add --from-now {name}."
             ),
             (_, hint) => hint.clone().unwrap_or_default(),
         };

@@ -22,6 +22,7 @@ mod variables;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use weir_types::quota::or_default;
 use weir_types::{Error, Result};
@@ -29,6 +30,7 @@ use weir_types::{Error, Result};
 use crate::args::Global;
 use crate::args::apply::ApplyArgs;
 use crate::identity::Identity;
+use crate::output;
 use directory::Directory;
 use plan::{Pruning, Suspension};
 use project::Project;
@@ -75,6 +77,9 @@ pub(crate) async fn run(global: &Global, args: ApplyArgs) -> Result<()> {
         return Err(Error::invalid(format!("{} has no script for a job named {name}", args.directory.display()))
             .with_hint("A job is named by 'pipeline.name' in its script, or else after its file."));
     }
+    let skipped =
+        |path: &PathBuf| format!("the scripts in {} are not deployed, because it is a subdirectory", path.display());
+    output::warn(&directory.skipped.iter().map(skipped).collect::<Vec<_>>());
     if args.prune {
         directory.check_prunable(&args.directory)?;
     }

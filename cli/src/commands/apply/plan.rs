@@ -102,6 +102,12 @@ impl ObservedJob {
         script.may_match(&self.current) || script.has_plan_of(&self.summary.id, &self.current)
     }
 
+    /// Returns whether the job has finished, and its own file has not been edited since.
+    pub(super) fn has_finished_with(&self, script: &Script) -> bool {
+        self.summary.state() == pb::JobState::Finished
+            && (self.may_have_script(script) || script.has_own_statements_of(&self.current))
+    }
+
     /// Returns whether the job is being updated, or is about to end.
     pub(super) fn is_in_transition(&self) -> bool {
         let state = self.summary.state();
@@ -184,7 +190,7 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
     let id = &job.summary.id;
     match job.summary.state() {
         _ if job.is_in_transition() => Ok(Step::Wait),
-        pb::JobState::Finished if job.may_have_script(script) => Ok(Step::Unchanged),
+        pb::JobState::Finished if job.has_finished_with(script) => Ok(Step::Unchanged),
         pb::JobState::Finished => needs_consent(
             format!("job {id} has finished, and its script has changed since"),
             "If it need not run again, delete its file. ",
@@ -196,6 +202,8 @@ pub(super) fn step(name: &str, script: &Script, observed: &Observed, may_start_e
             let problem = format!("job {id} is {} and has no usable snapshot", job_state(&job.summary));
             needs_consent(problem, &format!("`weir resume {id} --plan` shows the reason. "))
         }
+        // A run that was interrupted after it had resumed the job has left its input held.
+        _ if job.summary.holds_input => Ok(Step::Update { rescale_to: None }),
         _ if job.has_script(script) => Ok(Step::Unchanged),
         pb::JobState::Created if !job.summary.waiting_for.is_empty() => Ok(Step::Suspend),
         _ => {

@@ -21,6 +21,8 @@ pub(super) struct Project<'a> {
     run: &'a ApplyRun<'a>,
     deployments: BTreeMap<&'a str, Result<Deployment<'a>>>,
     facts: BTreeMap<String, ScriptFacts>,
+    /// The jobs that had not ended before this run, by script.
+    running: BTreeMap<&'a str, ObservedJob>,
     /// The scripts that are new or edited.
     changed: BTreeSet<&'a str>,
     /// The scripts with which a job has finished. They do not run again.
@@ -48,6 +50,7 @@ impl<'a> Project<'a> {
             run,
             deployments: BTreeMap::new(),
             facts: BTreeMap::new(),
+            running: BTreeMap::new(),
             changed: BTreeSet::new(),
             finished: BTreeSet::new(),
             inputs: BTreeMap::new(),
@@ -88,24 +91,21 @@ impl<'a> Project<'a> {
     fn add(&mut self, name: &'a str, deployment: &Deployment<'_>, job: Option<&ObservedJob>) {
         let script = &deployment.script;
         let has_finished = |writer: &pb::SinkWriter| writer.name == name && script.has_finished(writer);
-        let matched = job.filter(|job| job.may_have_script(script));
-        if matched.is_some_and(|job| job.summary.state() == pb::JobState::Finished)
-            || self.writers.iter().any(has_finished)
-        {
+        if job.is_some_and(|job| job.has_finished_with(script)) || self.writers.iter().any(has_finished) {
             self.finished.insert(name);
-        } else if matched.is_none() {
+        } else if !job.is_some_and(|job| job.may_have_script(script)) {
             self.changed.insert(name);
         }
         let facts = ScriptFacts {
             sinks: deployment.sinks(),
             has_job: job.is_some(),
             ended_at_ms: job.map(|job| job.summary.ended_at_ms).filter(|at_ms| *at_ms > 0),
-            is_original: matched.is_some_and(|job| job.past.is_empty()),
             is_from_now: deployment.is_from_now,
             has_consent: self.run.may_start_empty(name) || (job.is_none() && script.named_snapshot().is_some()),
             continued_job: None,
         };
         self.facts.insert(name.to_owned(), facts);
+        self.running.extend(job.filter(|job| !has_ended(job.summary.state())).map(|job| (name, job.clone())));
     }
 
     fn find_inputs(&mut self) {
@@ -124,8 +124,8 @@ impl<'a> Project<'a> {
         }
     }
 
-    /// Plans each reader of materialized tables against the tables that this run will leave. If a running reader would become
-    /// invalid, the scripts of those tables are blocked too, because it would stop receiving their rows.
+    /// Plans each reader of materialized tables against the tables that this run will leave. If a running reader could not
+    /// follow, the scripts of those tables are blocked too, because it would stop receiving their rows.
     async fn check_readers(&mut self) {
         let is_pruned = |writer: &&pb::SinkWriter| {
             let is_active = self.listed.iter().any(|job| job.id == writer.job_id && !has_ended(job.state()));
@@ -146,7 +146,18 @@ impl<'a> Project<'a> {
                 continue;
             };
             let earlier = upstream.iter().flat_map(|input| self.prepared(input)).map(Deployment::as_earlier_script);
-            let future_plan = deployment.plan_after(removals.iter().cloned().chain(earlier).collect()).await;
+            let earlier: Vec<_> = removals.iter().cloned().chain(earlier).collect();
+            let future_plan = deployment.plan_after(earlier.clone()).await;
+            let has_other_inputs =
+                future_plan.as_ref().is_ok_and(|it| it.inputs_digest != deployment.script.inputs_digest);
+            let job = self.running.get(name).filter(|job| has_other_inputs && !job.is_in_transition());
+            if let Some(job) = job
+                && let Err(error) = Box::pin(deployment.plan_update(job, earlier)).await
+                && error.code == Code::FailedPrecondition
+            {
+                let error = rejected_reader(name, error);
+                self.blocked.extend(upstream.iter().chain([&name]).map(|it| ((*it).to_owned(), error.clone())));
+            }
             let Some(facts) = self.facts.get_mut(name) else { continue };
             match future_plan {
                 Ok(plan) => facts.sinks = plan.sinks,
@@ -335,6 +346,13 @@ fn invalid_reader(reader: &str, cause: &Error) -> Error {
         format!("script {reader} does not fit the materialized tables that this run would leave: {}", cause.message);
     Error { message, ..cause.clone() }
         .with_hint(format!("Edit or remove {reader} in the same commit, or keep what it reads."))
+}
+
+fn rejected_reader(reader: &str, cause: Error) -> Error {
+    let message = format!("job {reader} could not follow the tables that this run would leave: {}", cause.message);
+    let hint =
+        format!("Let {reader} write new tables, or keep what it reads. --from-now {reader} accepts partial results.");
+    Error { message, ..cause }.with_hint(hint)
 }
 
 /// Sorts names so that each follows its inputs, and otherwise alphabetically. The JobManager rejects a cycle later.

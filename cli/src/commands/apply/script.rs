@@ -1,7 +1,8 @@
 //! Compares a script with the version that a job has stored.
 //!
 //! A stored script lacks its secrets, so `weir apply` stores a digest of the whole script among the job's settings. The
-//! digest also marks the job as deployed by this command. If the script uses the catalogue, the digest of those inputs follows.
+//! digest also marks the job as deployed by this command. The script's own statements come first. If it uses shared definitions
+//! or the catalogue, the digests of those inputs follow.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -10,6 +11,7 @@ use ring::pbkdf2;
 use weir_proto::pb::client::v1 as pb;
 use weir_sql::{APPLY_DIGEST, RESTORE_PATHS, assigned_settings, significant_tokens, without_secrets};
 
+use super::names;
 use crate::sql::statements::{split, words};
 
 /// Every viewer can read a digest, so testing a guessed secret against it must be slow.
@@ -27,6 +29,8 @@ const IMPLICIT: [&str; 2] = [weir_sql::WORKING_DIRECTORY, weir_sql::UPSERT_TABLE
 pub(super) struct Script {
     pub(super) text: String,
     text_digest: String,
+    /// The digest of the shared definitions in the text, or empty if there are none.
+    shared_digest: String,
     /// The digest of the declarations and the materialized tables that the script uses, or empty if there are none.
     pub(super) inputs_digest: String,
     /// The versions of jobs whose plan is that of this script, whatever their text.
@@ -35,28 +39,36 @@ pub(super) struct Script {
 }
 
 impl Script {
-    pub(super) fn new(namespace: &str, name: &str, text: String) -> Self {
+    /// `shared` are the names of the shared definitions that have been copied into the text.
+    pub(super) fn new(namespace: &str, name: &str, text: String, shared: &BTreeSet<String>) -> Self {
         let masked = without_secrets(&text);
-        let iterations = if masked == text { NonZeroU32::MIN } else { SECRET_ITERATIONS };
         let salt = format!("weir apply\0{namespace}\0{name}");
-        let tokens = significant_tokens(&text).join("\0");
-        let mut digest = [0; 16];
-        pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt.as_bytes(), tokens.as_bytes(), &mut digest);
-        Self {
-            text,
-            text_digest: format!("{:032x}", u128::from_be_bytes(digest)),
-            inputs_digest: String::new(),
-            same_plans: Vec::new(),
-            masked,
-        }
+        let (text_digest, shared_digest) = if shared.is_empty() {
+            (digest(&salt, &text), String::new())
+        } else {
+            let is_shared = |statement: &&str| names::declared(statement).is_some_and(|it| shared.contains(&it.name));
+            let (copied, own): (Vec<_>, Vec<_>) = split(&text).iter().map(|it| it.text).partition(is_shared);
+            (digest(&salt, &own.join("\n;\n")), digest(&salt, &copied.join("\n;\n")))
+        };
+        Self { text, text_digest, shared_digest, inputs_digest: String::new(), same_plans: Vec::new(), masked }
     }
 
     /// Returns the digest that a job stores.
     pub(super) fn digest(&self) -> String {
-        match self.inputs_digest.as_str() {
+        match self.all_inputs().as_str() {
             "" => self.text_digest.clone(),
             inputs => format!("{}{SEPARATOR}{inputs}", self.text_digest),
         }
+    }
+
+    fn all_inputs(&self) -> String {
+        format!("{}{}", self.shared_digest, self.inputs_digest)
+    }
+
+    /// Returns whether `weir apply` has deployed a version from this file, whatever the shared definitions were.
+    pub(super) fn has_own_statements_of(&self, version: &pb::JobVersion) -> bool {
+        let has_digest = version.options.get(APPLY_DIGEST).is_some_and(|digest| parts(digest).0 == self.text_digest);
+        has_digest && !self.shared_digest.is_empty()
     }
 
     /// Returns whether a job that the cluster has forgotten has finished with this script.
@@ -66,7 +78,7 @@ impl Script {
 
     /// Returns whether a version was planned with the inputs that the script has now.
     pub(super) fn has_inputs_of(&self, version: &pb::JobVersion) -> bool {
-        version.options.get(APPLY_DIGEST).map_or("", |digest| parts(digest).1) == self.inputs_digest
+        version.options.get(APPLY_DIGEST).map_or("", |digest| parts(digest).1) == self.all_inputs()
     }
 
     /// Returns whether `weir apply` has deployed a version of a job with the plan of this script.
@@ -129,6 +141,14 @@ impl Script {
         };
         [only_in('-', &version.sql, &self.masked), only_in('+', &self.masked, &version.sql)].concat()
     }
+}
+
+fn digest(salt: &str, text: &str) -> String {
+    let iterations = if without_secrets(text) == text { NonZeroU32::MIN } else { SECRET_ITERATIONS };
+    let tokens = significant_tokens(text).join("\0");
+    let mut digest = [0; 16];
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, iterations, salt.as_bytes(), tokens.as_bytes(), &mut digest);
+    format!("{:032x}", u128::from_be_bytes(digest))
 }
 
 /// Splits a stored digest into that of the script and that of its inputs.

@@ -64,7 +64,7 @@ pub(super) async fn check_split(run: &ApplyRun<'_>, project: &Project<'_>, moved
             return Err(rejection(format!("two jobs would read {input}")).with_hint(hint));
         }
         let keeps_results = if is_running {
-            deployment.plan_update(&job).await.map(|update| update.keeps_results)
+            deployment.plan_update(&job, Vec::new()).await.map(|update| update.keeps_results)
         } else {
             let request =
                 pb::ResumeJobRequest { plan_only: true, skips_quotas: true, ..request(moved, deployment, &job) };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_sql::significant_tokens;
 use weir_types::{Error, Result};
 
 use crate::args::apply::ApplyArgs;
@@ -40,22 +41,32 @@ impl Variables {
     /// Returns a text in which the values have replaced the references. The values are not searched for references.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if a reference is malformed, or its variable has no value.
+    /// `INVALID_ARGUMENT` if a reference outside of comments is malformed, or its variable has no value.
     pub(super) fn expand(&self, text: &str) -> Result<String> {
+        for part in significant_tokens(text).concat().split(OPENING).skip(1) {
+            let malformed = || Error::invalid(format!("{OPENING} is not followed by a name and a closing brace"));
+            let (name, _) = reference(part).ok_or_else(malformed)?;
+            if !self.0.contains_key(name) {
+                return Err(Error::invalid(format!("the variable {name} is not defined"))
+                    .with_hint(format!("Add --var {name}=VALUE, or define it in the file of --var-file.")));
+            }
+        }
         let mut parts = text.split(OPENING);
         let mut expanded = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let malformed = || Error::invalid(format!("{OPENING} is not followed by a name and a closing brace"));
-            let (name, rest) = part.split_once('}').filter(|(name, _)| is_name(name)).ok_or_else(malformed)?;
-            let undefined = || {
-                Error::invalid(format!("the variable {name} is not defined"))
-                    .with_hint(format!("Add --var {name}=VALUE, or define it in the file of --var-file."))
-            };
-            expanded += self.0.get(name).ok_or_else(undefined)?;
+            let (value, rest) = reference(part)
+                .and_then(|(name, rest)| Some((self.0.get(name)?.as_str(), rest)))
+                .unwrap_or((OPENING, part));
+            expanded += value;
             expanded += rest;
         }
         Ok(expanded)
     }
+}
+
+/// Splits the text after [`OPENING`] into a name and the text after the reference.
+fn reference(text: &str) -> Option<(&str, &str)> {
+    text.split_once('}').filter(|(name, _)| is_name(name))
 }
 
 fn is_name(text: &str) -> bool {
@@ -72,6 +83,7 @@ mod tests {
         variables.assign("a = x=${var:b}", "a test").unwrap();
         assert_eq!(variables.expand("'${var:a}' ${group} ${var:a}").unwrap(), "'x=${var:b}' ${group} x=${var:b}");
         assert_eq!(variables.expand("${var:b}").unwrap_err().message, "the variable b is not defined");
+        assert_eq!(variables.expand("-- ${var:b} ${var:\n1").unwrap(), "-- ${var:b} ${var:\n1");
         assert!(variables.expand("'${var:a' }").is_err());
         assert!(variables.assign("a", "a test").is_err());
     }

@@ -1,8 +1,8 @@
 //! Decides whether a script would repeat the rows that a job with another name has written. This module does no I/O.
 //!
 //! Several jobs may write one sink. A job can start to write it without consent if the directory still accounts for the rows
-//! of every earlier writer: that job's script writes the sink from other sources, or has never been edited. Otherwise, the
-//! new statement may be one that has moved from that job.
+//! of every earlier writer, because that job's script writes the sink from other sources. Otherwise, the new statement may
+//! have been moved or copied from that job.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,8 +19,6 @@ pub(super) struct ScriptFacts {
     pub(super) has_job: bool,
     /// When its job has ended, if it has.
     pub(super) ended_at_ms: Option<u64>,
-    /// Whether its job has this script, and has never had another one.
-    pub(super) is_original: bool,
     pub(super) is_from_now: bool,
     /// Whether the user has chosen where the job starts.
     pub(super) has_consent: bool,
@@ -74,10 +72,8 @@ pub(super) fn conflicts(
             };
             let shared: Vec<_> =
                 sink.sources.iter().filter(is_gained).filter(|it| theirs.sources.contains(it)).collect();
-            let is_accounted_for = match shared.is_empty() {
-                true => is_own_sink || script.is_some_and(|script| script.sinks.iter().any(|other| is_same(&other))),
-                false => script.is_some_and(|script| script.is_original),
-            };
+            let is_accounted_for = shared.is_empty()
+                && (is_own_sink || script.is_some_and(|script| script.sinks.iter().any(|other| is_same(&other))));
             // Two running jobs would switch at unrelated positions, and lose or repeat the rows in between.
             let is_still_writing = writer.current_sinks.iter().any(|other| is_same(&other))
                 && jobs.iter().any(|job| job.id == writer.job_id && !has_ended(job.state()));
@@ -93,6 +89,8 @@ pub(super) fn conflicts(
                 replaced(name, &writer.name)
             } else if !own.has_job && script.is_none() && !shared.is_empty() {
                 renamed(name, &writer.name)
+            } else if !own.has_job && shared.is_empty() {
+                other_sources(name, sink, &writer.name)
             } else {
                 let message = format!(
                     "job {} has written {}, and job {name} may write its rows again",
@@ -121,6 +119,16 @@ fn renamed(name: &str, orphan: &str) -> Error {
     Error::new(Code::FailedPrecondition, problem).with_hint(format!(
         "If the script was renamed, add --prune, or add SET 'pipeline.name' = '{orphan}' to it. Jobs cannot be merged, so \
          keep the statements of each job in a file of their own. To start the job with empty state, add --start-empty {name}."
+    ))
+}
+
+fn other_sources(name: &str, sink: &pb::WrittenSink, writer: &str) -> Error {
+    let sources = sink.sources.join(", ");
+    let problem =
+        format!("job {writer} has written {}, which the new job {name} would compute from {sources}", sink.dataset);
+    Error::new(Code::FailedPrecondition, problem).with_hint(format!(
+        "A statement keeps its state only if it keeps its sources. To compute the results again, add --start-empty {name}. \
+         A materialized table then starts from the stored rows of its inputs, but another sink receives all rows again."
     ))
 }
 
@@ -170,7 +178,6 @@ pub(super) mod tests {
     #[test]
     fn a_sink_with_rows_that_the_directory_does_not_account_for_needs_consent() {
         let edited = |text| Some(ScriptFacts { sinks: sinks(text), has_job: true, ..ScriptFacts::default() });
-        let original = edited("i>a i>b").map(|facts| ScriptFacts { is_original: true, ..facts });
         // The job `old` has written `i>a i>b`. The last column says whether the script is accepted, without and with --from-now.
         for (case, old_script, written, wanted, expected) in [
             ("another sink", None, "", "i>c", [true, true]),
@@ -179,7 +186,6 @@ pub(super) mod tests {
             ("a split", edited("i>a"), "", "i>b", [false, false]),
             ("a split of two statements for one sink", edited("i>a i>b"), "", "i>b", [false, false]),
             ("a second writer from another source", edited("i>a i>b"), "", "j>b", [true, true]),
-            ("the rest of an interrupted run", original, "", "i>b", [true, true]),
             ("a merge", None, "i>c", "i>c i>b", [false, true]),
             ("a merge that adds a source", None, "j>c", "j>c i>b", [false, false]),
             ("a merge of two writers of one sink", None, "j>b", "i,j>b", [false, false]),

@@ -4,6 +4,7 @@
 mod apply;
 pub mod catalog;
 mod commit;
+pub mod counted_rows;
 mod identity;
 pub mod rejected_rows;
 mod related;

@@ -2,7 +2,7 @@
 
 use arrow_schema::Schema;
 use serde::{Deserialize, Serialize};
-use weir_connector_kinds::jdbc::subquery;
+use weir_connector_kinds::jdbc::{COUNT_COLUMN, COUNTS_ROWS, subquery};
 use weir_database_client::{ColumnDescription, Dialect, TableDescription, TableName, check_writable, mysql};
 use weir_types::graph::SinkSpec;
 use weir_types::{Error, Result};
@@ -41,6 +41,8 @@ pub struct Target {
     pub conflict: Conflict,
     /// The unique keys of written columns whose uniqueness does not follow from the declared primary key.
     pub other_keys: Vec<Vec<String>>,
+    /// The index of the count in the sink's rows, if the table has [no key](super::counted_rows).
+    pub count: Option<usize>,
 }
 
 impl Target {
@@ -87,7 +89,8 @@ impl Target {
             .filter(|unique| unique.iter().all(is_written) && !is_implied(unique))
             .cloned()
             .collect();
-        let conflict = if key.is_empty() {
+        let count = schema.index_of(COUNT_COLUMN).ok().filter(|_| sink.connector.has(&COUNTS_ROWS));
+        let conflict = if key.is_empty() || count.is_some() {
             Conflict::Fail
         } else if table.is_view || table.unique_keys.iter().any(is_declared) {
             Conflict::Update(names)
@@ -95,7 +98,7 @@ impl Target {
             return Err(Error::invalid(format!("database table {name} has no unique key on ({})", names.join(", ")))
                 .with_hint("Upserts need a primary key or a unique index that equals the declared PRIMARY KEY and is not deferrable."));
         };
-        Ok(Self { dialect: first.dialect, name, oid: table.oid, columns, key, conflict, other_keys })
+        Ok(Self { dialect: first.dialect, name, oid: table.oid, columns, key, conflict, other_keys, count })
     }
 
     /// Returns whether a column may round a value of the sink, whose rows have `schema`.

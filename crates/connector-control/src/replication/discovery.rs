@@ -10,7 +10,7 @@ use weir_database_client::{ConnectionSettings, Dialect, Session, TableName};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use super::types::{is_user_type, limit_row_size, replicated_column};
+use super::types::{filtered_column, is_user_type, limit_row_size, replicated_column};
 use super::user_types;
 use crate::jdbc::staging;
 use crate::{blocking, bounds, secrets};
@@ -61,10 +61,12 @@ pub(super) const NAMES_SHOWN: usize = 10;
 /// The tables that a replication selects in its source.
 #[derive(Debug, Default)]
 pub struct SourceTables {
-    /// The tables with a key, in the order of their names.
+    /// The tables that can be replicated, in the order of their names.
     pub tables: Vec<ReplicatedTable>,
     /// The qualified names of the others.
     pub keyless: Vec<String>,
+    /// Whether `REPLICA IDENTITY FULL` is all that they need.
+    accepts_whole_rows: bool,
     /// Describes the columns and schemas that are not captured.
     pub warnings: Vec<String>,
 }
@@ -79,10 +81,15 @@ impl SourceTables {
             return Ok(());
         }
         let names = listed(&self.keyless);
+        let remedy = if self.accepts_whole_rows {
+            "Run ALTER TABLE … REPLICA IDENTITY FULL for each, give it a primary key without generated columns"
+        } else {
+            "Give each a primary key without generated columns"
+        };
         Err(Error::new(Code::FailedPrecondition, format!("tables without a primary key cannot be replicated: {names}"))
             .with_hint(format!(
-                "Give each a primary key without generated columns, or list it in '{EXCLUDED}'. In PostgreSQL, a unique \
-                 index serves too if it is the REPLICA IDENTITY, and no key serves with REPLICA IDENTITY NOTHING."
+                "{remedy}, or list it in '{EXCLUDED}'. A unique index of NOT NULL columns serves as a key too, in \
+                 PostgreSQL if it is the REPLICA IDENTITY. No key serves with REPLICA IDENTITY NOTHING."
             )))
     }
 
@@ -131,7 +138,11 @@ pub async fn discover(
         )
         .with_hint("Divide them among several jobs with 'table-name', and give each its own slot."));
     }
-    let mut found = SourceTables { warnings: Vec::from_iter(other_schemas), ..SourceTables::default() };
+    let mut found = SourceTables {
+        warnings: Vec::from_iter(other_schemas),
+        accepts_whole_rows: discovery.counts_rows && session.dialect() == Dialect::Postgres,
+        ..SourceTables::default()
+    };
     for [schema, name, checksum, ids, storage] in listed {
         let ids = serde_json::from_str(&ids).ok();
         let storage = serde_json::from_str(&storage).ok();
@@ -152,6 +163,7 @@ pub async fn discover(
         };
         let key = description.replication_key;
         let mut table = ReplicatedTable { schema, name, key, checksum, ids, storage, ..ReplicatedTable::default() };
+        let filters = discovery.filters_of(&table);
         for column in &description.columns {
             let name = table.qualified_name();
             let is_key = table.key.contains(&column.name);
@@ -167,9 +179,11 @@ pub async fn discover(
                 found
                     .warnings
                     .push(format!("column {} of table {name} is generated, and is not replicated", column.name));
-            } else {
-                table.columns.push(replicated_column(column, is_key, discovery.target));
+                continue;
             }
+            let replicated = replicated_column(column, is_key, discovery.target);
+            let is_filtered = filters.iter().any(|filter| filter.words.contains(&column.name.to_lowercase()));
+            table.columns.push(if is_filtered { filtered_column(column, replicated) } else { replicated });
         }
         let names = description.columns.iter().map(|column| column.name.clone());
         table.omitted = Some(names.filter(|name| table.column(name).is_none()).collect());
@@ -180,11 +194,16 @@ pub async fn discover(
             table.storage = Some(mysql_storage(&mut session, &table).await?);
         }
         limit_row_size(&mut table, discovery.target);
-        if table.key.is_empty() || table.key.iter().any(|part| table.column(part).is_none()) {
+        let is_counted = discovery.counts_rows && description.is_replicable_without_key && !table.columns.is_empty();
+        if (table.key.is_empty() && !is_counted) || table.key.iter().any(|part| table.column(part).is_none()) {
             found.keyless.push(table.qualified_name());
-        } else {
-            found.tables.push(table);
+            continue;
         }
+        if table.key.is_empty() {
+            let name = table.qualified_name();
+            found.warnings.push(format!("table {name} has no key, so the job keeps its distinct rows in state"));
+        }
+        found.tables.push(table);
     }
     session.close();
     Ok(found)

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use weir_connector_kinds::replication::{
-    BEHAVIOR, ColumnHistory, ExistingRows, ReplicatedColumn, ReplicatedTable, Replication, RetiredObject,
+    BEHAVIOR, ColumnHistory, ExistingRows, ROW_FILTER, ReplicatedColumn, ReplicatedTable, Replication, RetiredObject,
     SchemaChangeBehavior, TargetKind,
 };
 use weir_types::{Code, Error, Result};
@@ -75,7 +75,9 @@ impl Evolution {
         }
         let message = format!("the job cannot continue without table {}", self.changed.join(", "));
         Err(Error::new(Code::FailedPrecondition, message)
-            .with_detail("It was dropped or has another primary key, and the job has no other table.")
+            .with_detail(
+                "It was dropped, or has another key or no key and other columns, and the job has no other table.",
+            )
             .with_hint("Drop its target, and submit the job without a snapshot."))
     }
 
@@ -111,6 +113,10 @@ pub fn evolve(current: &Replication, source: &[ReplicatedTable], constraints: &C
     for name in source.iter().map(ReplicatedTable::qualified_name) {
         evolution.withheld.0.extend(constraints.blocked.0.get(&name).map(|cause| (name, cause.clone())));
     }
+    evolution
+        .withheld
+        .0
+        .extend(source.iter().filter_map(|new| Some((new.qualified_name(), lost_filter(current, new)?))));
     let continuation = |old: &ReplicatedTable| continued(current, old, source.iter().find(|new| is_same(old, new))?);
     // A job cannot wait for the second step without any table. The rows that are deleted meanwhile must then be pruned.
     let can_retire_tables = current.existing_rows != ExistingRows::Keep
@@ -130,10 +136,18 @@ pub fn evolve(current: &Replication, source: &[ReplicatedTable], constraints: &C
             continue;
         }
         let new = continuation(old);
+        // All columns are the key of such a table's sink, so it leaves the job and returns like a parked table.
+        if is_running && old.key.is_empty() && new.as_ref().is_some_and(|new| !has_same_declaration(old, new)) {
+            evolution.altered.get_or_insert_with(|| name.clone());
+            evolution.changed.push(name);
+            evolution.next.parked.push(old.clone());
+            continue;
+        }
         if new.as_ref().is_none_or(|new| new.columns != old.columns || new.key != old.key) {
             postponed.extend(comparison.renamed_table(old));
             evolution.next.retired.extend(comparison.retired(old, new.as_ref())?);
-            if evolution.altered.is_none() && !comparison.is_second_step(old, new.as_ref())? {
+            let has_left_for_change = !is_running && old.key.is_empty();
+            if evolution.altered.is_none() && !has_left_for_change && !comparison.is_second_step(old, new.as_ref())? {
                 evolution.altered = Some(name.clone());
             }
         }
@@ -177,6 +191,26 @@ pub fn evolve(current: &Replication, source: &[ReplicatedTable], constraints: &C
 
 fn is_same(one: &ReplicatedTable, other: &ReplicatedTable) -> bool {
     one.name == other.name && one.schema == other.schema
+}
+
+fn has_same_declaration(old: &ReplicatedTable, new: &ReplicatedTable) -> bool {
+    let is_alike =
+        |(old, new): (&ReplicatedColumn, &ReplicatedColumn)| old.name == new.name && old.sql_type == new.sql_type;
+    old.columns.len() == new.columns.len() && old.columns.iter().zip(&new.columns).all(is_alike)
+}
+
+/// Returns the obstacle of a renamed table that had a row filter, and whose target would now receive all rows.
+fn lost_filter(current: &Replication, new: &ReplicatedTable) -> Option<Error> {
+    let discovery = &current.discovery;
+    if discovery.row_filters.is_empty() || !discovery.filters_of(new).is_empty() {
+        return None;
+    }
+    let retired = current.retired.iter().filter_map(|retired| retired.renamed.as_ref());
+    let mut earlier = current.tables.iter().chain(&current.parked).chain(retired);
+    let old = earlier.find(|old| old.has_become(new) && !discovery.filters_of(old).is_empty())?;
+    let message = format!("it had a row filter under the name {}", old.qualified_name());
+    let hint = format!("Update the job with the option '{ROW_FILTER}{}'.", new.qualified_name());
+    Some(Error::new(Code::FailedPrecondition, message).with_hint(hint))
 }
 
 /// Returns whether a table needs another plan. A plan of release 0.2.0 knows only the columns and the key.
@@ -347,6 +381,8 @@ mod tests {
                 excluded: None,
                 excluded_columns: None,
                 included_columns: None,
+                row_filters: Vec::new(),
+                counts_rows: true,
                 target: TARGET,
             },
             behavior,

@@ -2,6 +2,7 @@
 //! creates and alters the targets. See [`weir_connector_kinds::replication`].
 
 mod continuity;
+mod cutover;
 mod discovery;
 mod evolution;
 mod obstacles;
@@ -13,6 +14,7 @@ mod triggers;
 mod types;
 mod user_types;
 
+pub use cutover::{CutoverStep, cut_over};
 pub use discovery::{SourceTables, discover};
 pub use evolution::{Constraints, Evolution, evolve, updated_tables};
 pub use obstacles::{Obstacles, all_problems};

@@ -11,6 +11,7 @@ use weir_types::{Code, Error, Result};
 use super::ownership::OwnerMarks;
 use super::types::{can_hold, definition, described, is_user_type, postgres_type};
 use super::user_types;
+use crate::jdbc::counted_rows;
 
 /// A long query in the target must not make all others queue behind an ALTER TABLE.
 const LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -359,8 +360,14 @@ impl TargetDatabase {
                     self.widen(name, &ReplicatedColumn { name: found.name.clone(), ..column.clone() }, is_key).await?;
                     continue;
                 }
-                Some(_) => match retired(Some(&column.name)) {
+                Some(found_column) => match retired(Some(&column.name)) {
                     Some(retired) => self.set_aside(&existing, retired).await?,
+                    // Different rows could become equal, and the deletion of one would delete both.
+                    None if table.key.is_empty() && !is_user_type(found_column) => {
+                        let message = format!("the table has no key, and column {} has another type", column.name);
+                        return Err(Error::new(Code::FailedPrecondition, message)
+                            .with_hint(format!("Give the target's column the type {}.", column.target_type)));
+                    }
                     // The owner of the target has chosen this type, and the sink checks whether it can write it.
                     None => continue,
                 },
@@ -371,6 +378,42 @@ impl TargetDatabase {
             self.session.execute(&format!("ALTER TABLE {name} ADD COLUMN {added}")).await?;
         }
         Ok(())
+    }
+
+    /// Gives the target `name` of a table without a key the index by which its sink finds equal rows.
+    pub(super) async fn index_rows(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
+        let Some(existing) = self.describe(name).await? else { return Ok(()) };
+        let dialect = self.dialect;
+        let columns = table.columns.iter().map(|column| existing.column(&column.name)).collect::<Result<Vec<_>>>()?;
+        let wanted = counted_rows::index(&existing, &columns);
+        let schema = existing.name.schema.as_deref().unwrap_or_default();
+        let [schema_text, table_text] = [schema, &existing.name.name].map(|name| dialect.literal(name));
+        let query = match dialect {
+            Dialect::Postgres => {
+                format!(
+                    "SELECT indexname FROM pg_indexes WHERE schemaname = {schema_text} AND tablename = {table_text}"
+                )
+            }
+            Dialect::MySql => format!(
+                "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS
+                 WHERE TABLE_SCHEMA = {schema_text} AND TABLE_NAME = {table_text}"
+            ),
+        };
+        let found = self.session.strings(&query).await?;
+        let is_outdated = |index: &&String| {
+            index.starts_with(counted_rows::INDEX_PREFIX) && wanted.as_ref().is_none_or(|(name, _)| name != *index)
+        };
+        for index in found.iter().filter(is_outdated) {
+            let statement = match dialect {
+                Dialect::Postgres => format!("DROP INDEX {}", dialect.quote_table(&TableName::new(schema, index))),
+                Dialect::MySql => format!("DROP INDEX {} ON {name}", dialect.quote(index)),
+            };
+            self.session.execute(&statement).await?;
+        }
+        match wanted.filter(|(index, _)| !found.contains(index)) {
+            Some((index, definition)) => self.session.execute(&format!("CREATE INDEX {index} ON {definition}")).await,
+            None => Ok(()),
+        }
     }
 
     async fn create_schema_of(&mut self, name: &str) -> Result<()> {
@@ -395,9 +438,9 @@ impl TargetDatabase {
         for column in &table.columns {
             columns.push(self.new_column(table, column, name).await?);
         }
+        columns.extend((!table.key.is_empty()).then(|| format!("PRIMARY KEY ({})", dialect.quote_list(&table.key))));
         let columns = columns.join(", ");
-        let key = dialect.quote_list(&table.key);
-        let create = format!("CREATE TABLE IF NOT EXISTS {name} ({columns}, PRIMARY KEY ({key}))");
+        let create = format!("CREATE TABLE IF NOT EXISTS {name} ({columns})");
         self.session.execute(&self.marks.marked_creation(dialect, table, name, &create)).await
     }
 

@@ -147,6 +147,9 @@ async fn prepare_target(
     }
     database.prepare(table, name, &returning).await?;
     database.add_labels(name, table).await?;
+    if table.key.is_empty() {
+        database.index_rows(table, name).await?;
+    }
     if is_new && database.adopt(table, name).await? {
         plan.prefilled.push(table.qualified_name());
     }

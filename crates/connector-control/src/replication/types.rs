@@ -35,6 +35,14 @@ pub(super) fn replicated_column(column: &ColumnDescription, is_key: bool, target
     ReplicatedColumn { name: column.name.clone(), source_type: column.type_name.clone(), sql_type, target_type }
 }
 
+/// Declares a column that a row filter reads with its own type, because its text form would not compare as its values do.
+pub(super) fn filtered_column(column: &ColumnDescription, replicated: ReplicatedColumn) -> ReplicatedColumn {
+    let has_exact_type = column.value_type.has_date()
+        || matches!(column.value_type, ValueType::Decimal(Some(_)))
+        || (matches!(column.value_type, ValueType::Time(_)) && column.dialect == Dialect::Postgres);
+    if has_exact_type { ReplicatedColumn { sql_type: column.sql_type(), ..replicated } } else { replicated }
+}
+
 /// Returns whether a column has a type that another PostgreSQL database may lack.
 pub(super) fn is_user_type(column: &ColumnDescription) -> bool {
     column.type_oid >= FIRST_USER_OID
@@ -69,7 +77,7 @@ pub(super) fn postgres_type(column: &ColumnDescription) -> String {
 }
 
 fn mysql_type(column: &ColumnDescription, is_key: bool) -> String {
-    let text = || match length(column) {
+    let text = || match column.length() {
         Some(length) if is_key || length <= KEY_LENGTH => format!("varchar({length})"),
         _ if is_key => format!("varchar({KEY_LENGTH})"),
         _ => "longtext".to_owned(),
@@ -80,7 +88,7 @@ fn mysql_type(column: &ColumnDescription, is_key: bool) -> String {
             "json".to_owned()
         }
         ValueType::Text | ValueType::Other | ValueType::Array(_) => text(),
-        ValueType::Bytes if is_key => format!("varbinary({})", length(column).unwrap_or(KEY_LENGTH)),
+        ValueType::Bytes if is_key => format!("varbinary({})", column.length().unwrap_or(KEY_LENGTH)),
         ValueType::Bytes => "longblob".to_owned(),
         _ if column.dialect == Dialect::MySql => column.type_name.clone(),
         ValueType::Boolean => "tinyint(1)".to_owned(),
@@ -105,7 +113,7 @@ fn mysql_type(column: &ColumnDescription, is_key: bool) -> String {
 pub(super) fn limit_row_size(table: &mut ReplicatedTable, target: TargetKind) {
     let bytes = |column: &ReplicatedColumn| {
         let is_limited = target == TargetKind::Database(Dialect::MySql) && column.target_type.starts_with("varchar");
-        length(&described(Dialect::MySql, column)).filter(|_| is_limited).map(|characters| 4 * characters)
+        described(Dialect::MySql, column).length().filter(|_| is_limited).map(|characters| 4 * characters)
     };
     let sizes = || table.columns.iter().filter_map(bytes);
     if sizes().sum::<u64>() > ROW_BYTES_MAX || sizes().filter(|size| *size < 256).sum::<u64>() > PAGE_BYTES_MAX {
@@ -131,7 +139,7 @@ pub(super) fn described(dialect: Dialect, column: &ReplicatedColumn) -> ColumnDe
 /// Returns whether the column `wide` of a target can store every value of the column `narrow` unchanged.
 pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> bool {
     use ValueType::{Bytes, Decimal, Double, Float, Instant, Integer, Other, Text, Time, Timestamp};
-    let capacity = |column| length(column).unwrap_or(u64::MAX);
+    let capacity = |column: &ColumnDescription| column.length().unwrap_or(u64::MAX);
     match (&wide.value_type, &narrow.value_type) {
         _ if wide.type_name == narrow.type_name => true,
         (Integer(_), Integer(_)) if wide.type_name.contains("unsigned") && !narrow.type_name.contains("unsigned") => {
@@ -147,17 +155,10 @@ pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> 
         (Double, Float) | (Decimal(None), Decimal(_)) => true,
         (Text, Text) | (Bytes, Bytes) => capacity(wide) >= capacity(narrow),
         // MariaDB reports a JSON column as text.
-        (Text, Other) => wide.dialect == Dialect::MySql && length(wide).is_none(),
+        (Text, Other) => wide.dialect == Dialect::MySql && wide.length().is_none(),
         (Other | ValueType::Array(_), _) => false,
         (wide, narrow) => wide == narrow,
     }
-}
-
-/// Returns the greatest length of a string or binary column, if it has one.
-fn length(column: &ColumnDescription) -> Option<u64> {
-    let is_string = matches!(column.value_type, ValueType::Text | ValueType::Bytes);
-    let (_, modifier) = column.type_name.split_once('(').filter(|_| is_string)?;
-    modifier.split(')').next()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -68,6 +68,11 @@ pub const FLUSH_INTERVAL: &str = "sink.buffer-flush.interval";
 pub const SINK_RETRIES: &str = "sink.max-retries";
 /// The internal option with which a catalog requests a list of `databases` or `tables` instead of columns.
 pub const LISTING: Setting<String> = Setting::text(SettingName::Listing);
+/// Set if the database table has no key. The job's table then has one row for all equal ones, with their number in
+/// [`COUNT_COLUMN`], and all other columns are its key.
+pub const COUNTS_ROWS: Setting<()> = Setting::flag(SettingName::CountsRows);
+/// The last column of a table with [`COUNTS_ROWS`]. The database table does not have it.
+pub const COUNT_COLUMN: &str = "$count";
 /// The option for the number of connections that the tables of a job share in one TaskManager.
 pub const POOL_SIZE: &str = "connection.pool.size";
 /// The option that decides whether the writes of a sink fire PostgreSQL's triggers.

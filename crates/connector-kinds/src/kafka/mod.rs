@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use weir_types::changelog::Takes;
+use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::connector::{
     Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, LegacyOptions, OptionEffect,
     OptionSpec, Refusal, Replay, TableIdentity,
@@ -59,6 +60,10 @@ pub const KEY_PREFIX: &str = "key.fields-prefix";
 pub const VALUE_FIELDS: &str = "value.fields-include";
 /// The option that determines how a sink chooses partitions.
 pub const PARTITIONER: &str = "sink.partitioner";
+/// The option with which a sink writes the events of Debezium, instead of those of Flink's format.
+pub const DEBEZIUM_EVENTS: &str = "sink.debezium-events";
+/// The members of `source` in these events, if the rows are those of a replicated table.
+pub const EVENT_SOURCE: Setting<Vec<(String, String)>> = Setting::json(SettingName::EventSource);
 /// The option for the partition discovery interval.
 pub const DISCOVERY: &str = "scan.topic-partition-discovery.interval";
 
@@ -326,6 +331,14 @@ fn check_sink(table: &ConnectorSpec) -> Result<(), Refusal> {
             let hint = "Use 'default', 'fixed' or 'round-robin'. Java classes cannot be loaded.";
             return refused(PARTITIONER, "unknown partitioner", hint);
         }
+    }
+    let has_keyed_events = table.text("format") == Some(DEBEZIUM_JSON) && table.text(KEY_FORMAT).is_some();
+    if table.boolean(DEBEZIUM_EVENTS, false) == Ok(true) && !has_keyed_events {
+        return refused(
+            DEBEZIUM_EVENTS,
+            "'sink.debezium-events' requires the format 'debezium-json' and a record key",
+            "Set 'value.format' = 'debezium-json', 'key.format' and 'key.fields'.",
+        );
     }
     if table.integer(WRITERS, 1).is_ok_and(|writers| writers == 0) {
         return refused(

@@ -172,6 +172,12 @@ pub(super) const RECORDS: &[OptionSpec] = &[
     )
     .affects(Operation)
     .defaults_to("default"),
+    OptionSpec::optional(
+        super::DEBEZIUM_EVENTS,
+        OptionKind::Boolean,
+        "sink: write one `debezium-json` event for an update, with `source`, and a tombstone after a delete; default false",
+    )
+    .affects(Operation),
     SINK_PARALLELISM,
     GUARANTEE,
     OptionSpec::optional(

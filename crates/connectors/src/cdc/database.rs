@@ -70,6 +70,11 @@ pub(crate) trait Database: Sized + Send + Sync + 'static {
     /// Takes a snapshot of a table.
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>>;
 
+    /// Takes a snapshot in which all tables can be read, if the database can share one among connections.
+    async fn shared_snapshot(&self) -> Result<Option<Box<dyn SharedSnapshot>>> {
+        Ok(None)
+    }
+
     /// Starts to read the log. Fails with `OFFSET_TRUNCATED` if the server no longer has all transactions after `from`.
     /// `positions` has the current position of each table.
     async fn open_log(&self, from: &LogPosition, positions: &[TablePosition]) -> Result<Box<dyn Log<Self::Row>>>;
@@ -154,6 +159,13 @@ pub(crate) enum RowChange<R> {
     Update(R, R),
     /// The old and the new image of a row whose key has changed.
     KeyUpdate(R, R),
+}
+
+/// A consistent view of all tables. The server retains their old rows until it is dropped.
+#[async_trait]
+pub(crate) trait SharedSnapshot: Send + Sync {
+    /// Returns the view of one table. All have the same position.
+    async fn of_table(&self, table: usize) -> Result<Arc<dyn Snapshot>>;
 }
 
 /// A consistent view of one table, which several connections can read.

@@ -255,6 +255,7 @@ impl<D: Database> Session<'_, D> {
     }
 
     async fn copy_tables(&self) -> Result<()> {
+        self.copy_new_tables_together().await?;
         for &table in &self.copy_order {
             if !self.feeds[table].is_copied() {
                 self.copy_table(table).await?;
@@ -262,6 +263,31 @@ impl<D: Database> Session<'_, D> {
             if self.feeds[table].is_detached() {
                 self.attach(table).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Copies all remaining tables from one snapshot, if none of them has begun. The log is then not read between them.
+    async fn copy_new_tables_together(&self) -> Result<()> {
+        let tables: Vec<usize> = self.copy_order.iter().copied().filter(|it| !self.feeds[*it].is_copied()).collect();
+        let [first, _, ..] = tables[..] else { return Ok(()) };
+        let can_share = |table: &usize| {
+            let feed = &self.feeds[*table];
+            feed.log_point().is_none()
+                && !feed.is_bounded()
+                && !is_copied_in_background(feed)
+                && feed.needs.leftovers == self.feeds[first].needs.leftovers
+        };
+        if !tables.iter().all(can_share) || self.feeds.iter().any(|feed| feed.is_detached()) {
+            return Ok(());
+        }
+        for &table in &tables {
+            self.check_definition(table, &[]).await.map_err(|error| self.blame(table, error))?;
+        }
+        let Some(shared) = self.database.shared_snapshot().await? else { return Ok(()) };
+        let mut log = None;
+        for table in tables {
+            self.copy_held(table, shared.of_table(table).await, &mut log).await?;
         }
         Ok(())
     }
@@ -277,18 +303,33 @@ impl<D: Database> Session<'_, D> {
         // A snapshot can wait for other transactions.
         let snapshot = self.database.snapshot(table);
         let snapshot = if is_independent { self.beside_others(table, snapshot).await } else { snapshot.await };
-        let Some(held) = snapshot.as_ref().ok().filter(|_| !feed.is_bounded()).map(Arc::clone) else {
-            return self.copy_snapshot(table, snapshot).await;
+        self.copy_held(table, snapshot, &mut None).await
+    }
+
+    /// `log` is the position of the copied rows. It is known if an earlier table has had the same snapshot.
+    async fn copy_held(
+        &self,
+        table: usize,
+        snapshot: Result<Arc<dyn Snapshot>>,
+        log: &mut Option<LogPosition>,
+    ) -> Result<()> {
+        let Some(held) = snapshot.as_ref().ok().filter(|_| !self.feeds[table].is_bounded()).map(Arc::clone) else {
+            return self.copy_snapshot(table, snapshot, log).await;
         };
         // The session's other queries can queue behind a statement that waits for the snapshot. The server cannot detect
         // that deadlock.
         tokio::select! {
-            result = self.copy_snapshot(table, snapshot) => result,
+            result = self.copy_snapshot(table, snapshot, log) => result,
             error = held.await_lock_conflict() => Err(error),
         }
     }
 
-    async fn copy_snapshot(&self, table: usize, snapshot: Result<Arc<dyn Snapshot>>) -> Result<()> {
+    async fn copy_snapshot(
+        &self,
+        table: usize,
+        snapshot: Result<Arc<dyn Snapshot>>,
+        known_log: &mut Option<LogPosition>,
+    ) -> Result<()> {
         let feed = &self.feeds[table];
         let blame = |error| self.blame(table, error);
         // The error of a snapshot that lacks a column would fail the job.
@@ -296,11 +337,12 @@ impl<D: Database> Session<'_, D> {
         let snapshot = snapshot.map_err(blame)?;
         snapshot.unlogged_changes().into_iter().try_for_each(|change| feed.report(change)).map_err(blame)?;
         feed.set_rows_to_copy(snapshot.estimated_rows());
-        let log = if feed.is_bounded() || is_copied_independently(feed) {
-            snapshot.position()
-        } else {
-            self.advance_to(table, snapshot.position()).await?
+        let log = match known_log.take() {
+            Some(log) => log,
+            None if feed.is_bounded() || is_copied_independently(feed) => snapshot.position(),
+            None => self.advance_to(table, snapshot.position()).await?,
         };
+        *known_log = Some(log.clone());
         let mut position = TablePosition { log, ..feed.position() };
         if position.copy == CopyProgress::NotStarted {
             position.schema = snapshot.schema();

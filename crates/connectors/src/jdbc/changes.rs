@@ -18,7 +18,7 @@ use super::{KEYS_PER_STATEMENT, internal};
 use crate::deferred_deletes::is_retraction;
 
 /// The size at which a statement takes no further row. It is well below MySQL's default packet limit.
-const STATEMENT_BYTES: usize = 1 << 20;
+pub(super) const STATEMENT_BYTES: usize = 1 << 20;
 
 /// The order in which upserts are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +52,9 @@ impl Method {
     }
 
     pub(super) fn statements(&self, target: &Target, batch: &Batch, response: OtherSpelling) -> Result<Vec<String>> {
+        if let Some(count) = target.count {
+            return super::counted_changes::statements(target, batch, count);
+        }
         let statements = match self {
             Self::Bulk => {
                 return Ok(ChangeSet::new(target, batch, Order::Key)?.statements(
@@ -91,9 +94,9 @@ pub(super) struct ChangeSet<'a> {
 }
 
 /// Some columns of some rows.
-struct Tuples {
+pub(super) struct Tuples {
     names: Vec<String>,
-    columns: Vec<Literals>,
+    pub(super) columns: Vec<Literals>,
     count: usize,
 }
 
@@ -181,7 +184,7 @@ fn push_number(number: u64, sql: &mut String) {
 
 /// Returns the rows that `select` chooses among those of each key, in the order of the keys, or all rows if the sink has no
 /// key.
-fn select_by_key<Rows: IntoIterator<Item = u32>>(
+pub(super) fn select_by_key<Rows: IntoIterator<Item = u32>>(
     target: &Target,
     batch: &Batch,
     select: impl Fn(&[u32]) -> Rows,
@@ -205,7 +208,7 @@ fn select_by_key<Rows: IntoIterator<Item = u32>>(
 }
 
 impl Tuples {
-    fn new(
+    pub(super) fn new(
         target: &Target,
         batch: &Batch,
         columns: impl Iterator<Item = usize>,
@@ -230,7 +233,13 @@ impl Tuples {
     }
 
     /// Lists the rows between `head` and `tail`. `prefix` appends the leading values of each row.
-    fn statements(&self, head: &str, tail: &str, rows_max: usize, mut prefix: impl FnMut(&mut String)) -> Vec<String> {
+    pub(super) fn statements(
+        &self,
+        head: &str,
+        tail: &str,
+        rows_max: usize,
+        mut prefix: impl FnMut(&mut String),
+    ) -> Vec<String> {
         let mut statements = Vec::new();
         let mut rows = 0..self.count;
         while !rows.is_empty() {

@@ -4,6 +4,7 @@ mod bisection;
 mod changes;
 mod column_types;
 mod commit_rejections;
+mod counted_changes;
 mod direct;
 mod link;
 mod lookup;
@@ -12,9 +13,9 @@ mod pool;
 mod sink;
 mod source;
 
-use weir_connector_control::jdbc::login;
+use weir_connector_control::jdbc::{counted_rows, login};
 use weir_connector_kinds::jdbc::pushdown::Pushdown;
-use weir_connector_kinds::jdbc::subquery;
+use weir_connector_kinds::jdbc::{COUNTS_ROWS, subquery};
 use weir_database_client::{ColumnDescription, Dialect, TableDescription, where_condition};
 use weir_dataflow::lookup::{LookupClient, LookupContext};
 use weir_dataflow::sink::{Sink, SinkContext};
@@ -62,7 +63,11 @@ fn select(
         scan.scan_schema.fields().iter().map(|field| table.column(field.name())).collect::<Result<Vec<_>>>()?;
     let columns: Vec<String> = scanned.iter().chain(extra).map(|column| column.select_expression()).collect();
     let columns = if columns.is_empty() { "1".to_owned() } else { columns.join(", ") };
-    let from = subquery(&scan.connector).map_or_else(|| dialect.quote_table(&table.name), str::to_owned);
+    let mut from = subquery(&scan.connector).map_or_else(|| dialect.quote_table(&table.name), str::to_owned);
+    if scan.connector.has(&COUNTS_ROWS) {
+        let stored = scanned.iter().filter(|column| !column.is_generated).map(|column| column.name.clone());
+        from = counted_rows::distinct_rows(dialect, &from, &stored.collect::<Vec<_>>());
+    }
     let filter =
         Pushdown::of(&scan.connector).filter.and_then(|filter| where_condition(&filter, &scan.scan_schema, table));
     Ok(format!("SELECT {columns} FROM {from} WHERE {}", filter.as_deref().unwrap_or("TRUE")))

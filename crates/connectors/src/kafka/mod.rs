@@ -1,6 +1,7 @@
 //! The runtime of the Apache Kafka connector: a source that reads partitions, and a sink that can write in transactions
 //! that are committed with snapshots.
 
+mod debezium_events;
 mod feed;
 mod latest_records;
 mod metadata;

@@ -19,11 +19,12 @@ use tokio::time::Instant;
 use weir_connector_kinds::kafka::positions::Topics;
 use weir_connector_kinds::kafka::transactions::family;
 use weir_connector_kinds::kafka::{
-    KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key, key_columns, of_format_with_subject,
+    DEBEZIUM_EVENTS, EVENT_SOURCE, KEY_FORMAT, KEY_PREFIX, PARTITIONER, guarantee, is_flushed, is_without_key,
+    key_columns, of_format_with_subject,
 };
 use weir_dataflow::dead_letters::{DeadLetter, Rejections};
 use weir_dataflow::element::Batch;
-use weir_dataflow::sink::{Prepared, Sink, SinkContext};
+use weir_dataflow::sink::{Prepared, Sink, SinkContext, with_removed_columns};
 use weir_kafka_client::{Client, NewRecord, Producer, RejectedRecord, partition_of};
 use weir_types::connector::KEY_FIELDS;
 use weir_types::debloat::DebloatTarget;
@@ -33,6 +34,7 @@ use weir_types::snapshot::Barrier;
 use weir_types::{Code, Error, Result};
 
 use super::broker_retry;
+use super::debezium_events::DebeziumEvents;
 use super::schema_ids::SchemaIds;
 use super::transactions::Transactions;
 use super::upsert_buffer::UpsertBuffer;
@@ -48,6 +50,8 @@ pub(super) const RUN_RECORDS: usize = 256;
 pub(super) struct KafkaSink {
     table: String,
     written: ChangeEncoding,
+    /// The members of `source`, if the records are [`DebeziumEvents`].
+    event_source: Option<Vec<(String, String)>>,
     /// The indexes of the columns in the record value.
     values: Vec<usize>,
     encoder: Box<dyn Encode>,
@@ -123,9 +127,12 @@ impl KafkaSink {
         let encoder = format::encoder(&of_format_with_subject(connector, false), &value_schema, &context.io)?;
         encoder.report_to(&context.warnings);
         let upsert_key = (written == ChangeEncoding::Upserts).then(|| keys.clone());
+        let own_source = || vec![("connector".to_owned(), "weir".to_owned()), ("table".to_owned(), spec.table.clone())];
+        let has_events = connector.boolean(DEBEZIUM_EVENTS, false)?;
         Ok(Self {
             table: spec.table.clone(),
             written,
+            event_source: has_events.then(|| connector.setting(&EVENT_SOURCE).unwrap_or_else(own_source)),
             encoder,
             unfit_rows: UnfitRows { rejections: context.rejections.clone(), upsert_key },
             keys: (!keys.is_empty()).then(|| Keys::new(context, keys)).transpose()?,
@@ -140,15 +147,24 @@ impl KafkaSink {
 
     fn piece(&mut self, batch: &Batch) -> Result<Piece> {
         let keys = self.keys.as_mut().map(|keys| keys.of(&batch.rows)).transpose()?;
-        let (batch, keys, deletes) = match keys {
-            Some(keys) if self.written == ChangeEncoding::Upserts => {
-                let Upserts { batch, keys, deletes } = Upserts::new(batch, keys)?;
-                (batch, Some(keys), deletes)
+        let values_of = |batch: &Batch| batch.rows.project(&self.values).map_err(failed);
+        let (rows, values, keys, deletes) = match (keys, &self.event_source) {
+            (Some(keys), Some(source)) => {
+                let events = DebeziumEvents::new(batch.ops.as_deref(), &keys);
+                let values = with_removed_columns(values_of(batch)?, batch)?;
+                let values = events.envelopes(values, source, chrono::Utc::now().timestamp_millis()).map_err(failed)?;
+                let places = events.rows();
+                let keys = places.values().iter().map(|row| keys[*row as usize].clone()).collect();
+                let rows = arrow::compute::take_record_batch(&batch.rows, &places).map_err(failed)?;
+                (rows, values, Some(keys), Some(events.tombstones()))
             }
-            keys => (batch.clone(), keys, None),
+            (Some(keys), None) if self.written == ChangeEncoding::Upserts => {
+                let Upserts { batch, keys, deletes } = Upserts::new(batch, keys)?;
+                let values = self.written.rows(&self.table, &batch, values_of(&batch)?)?;
+                (batch.rows, values, Some(keys), deletes)
+            }
+            (keys, _) => (batch.rows.clone(), self.written.rows(&self.table, batch, values_of(batch)?)?, keys, None),
         };
-        let rows = &batch.rows;
-        let values = self.written.rows(&self.table, &batch, rows.project(&self.values).map_err(failed)?)?;
         let records = format::encode_values(self.encoder.as_mut(), &values, deletes.as_ref())?;
         let cast = |column: usize, to: &DataType| arrow::compute::cast(rows.column(column), to).map_err(failed);
         let places = match self.placed_by.as_slice() {

@@ -28,10 +28,10 @@ use weir_types::{Error, Result};
 
 use self::log::{LogRow, SlotLog};
 use self::rows::{BatchBuilder, TableScan};
-use self::snapshot::TableSnapshot;
+use self::snapshot::{DatabaseSnapshot, ExportedSnapshot, TableSnapshot};
 use self::toast::ToastReader;
 use crate::Runtime;
-use crate::cdc::database::{CapturedTable, Database, Log, RowChange, Snapshot};
+use crate::cdc::database::{CapturedTable, Database, Log, RowChange, SharedSnapshot, Snapshot};
 use crate::misfits::TextValues;
 
 pub(crate) struct PostgresCdc;
@@ -100,11 +100,19 @@ impl Database for PostgresDatabase {
     async fn snapshot(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
         let scan = Arc::clone(&self.scans[table]);
         let settings = ConnectionSettings::from_host_options(Dialect::Postgres, &scan.spec.connector)?;
-        let snapshot = TableSnapshot::take(&settings, scan, self.server.as_ref()).await?;
+        let exported = ExportedSnapshot::take(&settings, self.server.as_ref()).await?;
+        let snapshot = TableSnapshot::import(&settings, scan, &exported).await?;
         if let Some(server) = &self.server {
             continuity::check_timeline(&mut replication::connect(&settings).await?, server).await?;
         }
         Ok(Arc::new(snapshot))
+    }
+
+    async fn shared_snapshot(&self) -> Result<Option<Box<dyn SharedSnapshot>>> {
+        let Some(server) = &self.server else { return Ok(None) };
+        let snapshot = DatabaseSnapshot::take(&self.settings, server, self.scans.clone()).await?;
+        continuity::check_timeline(&mut replication::connect(&self.settings).await?, server).await?;
+        Ok(Some(Box::new(snapshot)))
     }
 
     async fn open_log(&self, from: &LogPosition, _positions: &[TablePosition]) -> Result<Box<dyn Log<LogRow>>> {

@@ -23,7 +23,7 @@ use weir_types::{Code, Error, Result};
 use super::continuity;
 use super::key_order::{self, KeyBound, KeyOrder};
 use super::rows::{BatchBuilder, RowMetadata, TableScan};
-use crate::cdc::database::{BATCH_BYTES, Chunk, CopiedRows, Snapshot};
+use crate::cdc::database::{BATCH_BYTES, Chunk, CopiedRows, SharedSnapshot, Snapshot};
 use crate::misfits::{self, INITIAL_SNAPSHOT, TextValues};
 
 const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
@@ -55,19 +55,14 @@ pub(super) struct TableSnapshot {
 }
 
 impl TableSnapshot {
-    /// Takes a snapshot. Without `server`, it has no position and needs no replication privilege.
-    pub(super) async fn take(
+    pub(super) async fn import(
         settings: &ConnectionSettings,
         scan: Arc<TableScan>,
-        server: Option<&ServerIdentity>,
+        exported: &ExportedSnapshot,
     ) -> Result<Self> {
-        let (_exporter, name, position) = export(settings, server).await?;
+        let position = exported.position.clone();
         let tables: Vec<String> = scan.relations.iter().map(table_reference).collect();
-        let import = format!(
-            "{BEGIN}; SET TRANSACTION SNAPSHOT {}; LOCK TABLE {} IN ACCESS SHARE MODE",
-            Dialect::Postgres.literal(&name),
-            tables.join(", ")
-        );
+        let import = format!("{}; LOCK TABLE {} IN ACCESS SHARE MODE", exported.import_statement(), tables.join(", "));
         let mut splitter = open(settings, &import).await?;
         for relation in &scan.relations {
             check_storage(splitter.get_mut(), relation).await?;
@@ -211,24 +206,69 @@ impl Snapshot for TableSnapshot {
     }
 }
 
-/// Exports a snapshot, and returns the connection that keeps it available, its name and its position.
-async fn export(
-    settings: &ConnectionSettings,
-    server: Option<&ServerIdentity>,
-) -> Result<(WireConnection, String, LogPosition)> {
-    let Some(server) = server else {
-        let mut exporter = WireConnection::connect(settings, &PARAMETERS).await?;
-        let name = exporter.query_row(&format!("{BEGIN}; SELECT pg_export_snapshot()")).await?.concat();
-        return Ok((exporter, name, LogPosition::default()));
-    };
-    let mut exporter = replication::connect(settings).await?;
-    let slot =
-        Dialect::Postgres.quote(&exporter.query_row("SELECT 'weir_snapshot_' || pg_backend_pid()").await?.concat());
-    let row = exporter
-        .query_row(&format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT"))
-        .await?;
-    let [_, lsn, name, ..] = row.as_slice() else { return Err(malformed()) };
-    Ok((exporter, name.clone(), continuity::position(server, parse_lsn(lsn)?)))
+/// A snapshot that other connections can import for as long as this object exists.
+pub(super) struct ExportedSnapshot {
+    _exporter: Mutex<WireConnection>,
+    name: String,
+    position: LogPosition,
+}
+
+impl ExportedSnapshot {
+    /// Takes a snapshot. Without `server`, it has no position and needs no replication privilege.
+    pub(super) async fn take(settings: &ConnectionSettings, server: Option<&ServerIdentity>) -> Result<Self> {
+        let Some(server) = server else { return Self::of_transaction(settings, BEGIN, LogPosition::default()).await };
+        let mut exporter = replication::connect(settings).await?;
+        let slot =
+            Dialect::Postgres.quote(&exporter.query_row("SELECT 'weir_snapshot_' || pg_backend_pid()").await?.concat());
+        let row = exporter
+            .query_row(&format!("CREATE_REPLICATION_SLOT {slot} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT"))
+            .await?;
+        let [_, lsn, name, ..] = row.as_slice() else { return Err(malformed()) };
+        let position = continuity::position(server, parse_lsn(lsn)?);
+        Ok(Self { _exporter: Mutex::new(exporter), name: name.clone(), position })
+    }
+
+    /// Exports the snapshot of the transaction that `begin` starts.
+    async fn of_transaction(settings: &ConnectionSettings, begin: &str, position: LogPosition) -> Result<Self> {
+        let mut exporter = open(settings, begin).await?;
+        let name = exporter.get_mut().query_row("SELECT pg_export_snapshot()").await?.concat();
+        Ok(Self { _exporter: exporter, name, position })
+    }
+
+    fn import_statement(&self) -> String {
+        format!("{BEGIN}; SET TRANSACTION SNAPSHOT {}", Dialect::Postgres.literal(&self.name))
+    }
+}
+
+/// One snapshot for the first copies of several tables. A table is locked only while it is being read.
+pub(super) struct DatabaseSnapshot {
+    exported: ExportedSnapshot,
+    scans: Vec<Arc<TableScan>>,
+}
+
+impl DatabaseSnapshot {
+    pub(super) async fn take(
+        settings: &ConnectionSettings,
+        server: &ServerIdentity,
+        scans: Vec<Arc<TableScan>>,
+    ) -> Result<Self> {
+        // An ordinary transaction takes the snapshot over, so that the copy does not occupy a second slot.
+        let of_slot = ExportedSnapshot::take(settings, Some(server)).await?;
+        let begin = of_slot.import_statement();
+        Ok(Self {
+            exported: ExportedSnapshot::of_transaction(settings, &begin, of_slot.position.clone()).await?,
+            scans,
+        })
+    }
+}
+
+#[async_trait]
+impl SharedSnapshot for DatabaseSnapshot {
+    async fn of_table(&self, table: usize) -> Result<Arc<dyn Snapshot>> {
+        let scan = Arc::clone(&self.scans[table]);
+        let settings = ConnectionSettings::from_host_options(Dialect::Postgres, &scan.spec.connector)?;
+        Ok(Arc::new(TableSnapshot::import(&settings, scan, &self.exported).await?))
+    }
 }
 
 async fn open(settings: &ConnectionSettings, import: &str) -> Result<Mutex<WireConnection>> {

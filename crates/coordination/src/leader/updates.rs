@@ -139,7 +139,7 @@ fn restart_loop(job: &JobId, obstacle: &str) -> Error {
         format!("job {job} keeps restarting, so it cannot be updated; suspend it and resume it with the new script");
     Error::new(Code::FailedPrecondition, message)
         .with_detail(format!("the update cannot start from the job's newest snapshot, because {obstacle}"))
-        .with_hint(format!("Run `weir suspend {job}`, and then `weir resume {job} SCRIPT`."))
+        .with_hint(format!("Run `weir suspend {job}`, and then repeat the update with --resume."))
 }
 
 /// Returns whether a source is a shadow that reads the splits of another source.

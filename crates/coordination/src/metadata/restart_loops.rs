@@ -1,9 +1,10 @@
-//! Decides whether the update of a job that keeps restarting can switch without a savepoint and a paused checkpoint.
+//! Decides whether an update can switch at the newest snapshot of a job that keeps restarting, or that has ended.
 //!
-//! Such a job returns to its newest snapshot after each failure. The new version can start from there just as well,
-//! unless it needs the old version to run beside it.
+//! Such a job returns to its newest snapshot after each failure. The new version can start from there just as well. If it
+//! needs the old version to run beside it, the job must have been resumed with its input held.
 
-use weir_types::graph::UndoLogging;
+use weir_types::connector::Replay;
+use weir_types::graph::{OperatorSpec, UndoLogging};
 use weir_types::ids::BarrierId;
 use weir_types::snapshot::SnapshotState;
 use weir_types::update::PartialResult;
@@ -14,6 +15,24 @@ use super::{JobRecord, Recovery, State, UpdatePlan};
 const LOOP_FAILURES: usize = 3;
 
 impl UpdatePlan {
+    /// Returns the reason why the old version must read further input before the switch, if it must.
+    pub fn obstacle_to_held_input(&self, number: u32) -> Option<&'static str> {
+        let is_copied = |spec: &OperatorSpec| matches!(spec, OperatorSpec::Source(scan) if scan.connector.kind.descriptor().replay == Replay::CurrentRows);
+        if self.old.graph.operators.iter().any(|operator| is_copied(&operator.spec)) {
+            return Some("it reads the current rows of a database");
+        }
+        self.rejects_stale_keys(number, true).then_some("the edit changes the keys of an at-least-once table")
+    }
+
+    /// Returns whether a table would keep stale keys, although the plan promises its exact rows.
+    fn rejects_stale_keys(&self, number: u32, has_snapshot: bool) -> bool {
+        // A table that the plan already reports as partial loses no guarantee.
+        let is_exact = |mark: &PartialResult| {
+            self.recipe.output.partial.iter().all(|partial| partial.uid != mark.uid || partial.has_known_keys)
+        };
+        self.recipe.rejects_stale_keys && self.sinks_with_stale_keys(number, has_snapshot).any(is_exact)
+    }
+
     /// Returns the sinks that would keep keys which the old version wrote after its newest snapshot, and which the new
     /// version neither writes nor deletes.
     pub(super) fn sinks_with_stale_keys(
@@ -65,13 +84,7 @@ impl State {
         number: u32,
     ) -> Result<BarrierId, &'static str> {
         let barrier = self.restart_barrier(job, plan)?;
-        // A table that the plan already reports as partial loses no guarantee.
-        let is_exact = |mark: &PartialResult| {
-            plan.recipe.output.partial.iter().all(|partial| partial.uid != mark.uid || partial.has_known_keys)
-        };
-        if plan.recipe.rejects_stale_keys
-            && plan.sinks_with_stale_keys(number, self.has_had_snapshot(job)).any(is_exact)
-        {
+        if plan.rejects_stale_keys(number, self.has_had_snapshot(job)) {
             return Err("the edit changes the keys of an at-least-once table, which would keep the keys that the old \
                  version wrote after that snapshot; repair the failure in an update of its own, or accept such keys \
                  with --from-now");

@@ -136,9 +136,10 @@ impl UpdatePlan {
         }
     }
 
-    /// Returns the old version, with the splits that it has gained during the rebuild.
-    fn old_with_added_splits(&self) -> JobVersion {
+    /// Returns the old version as it runs after a failed update, with the splits that it has gained during the rebuild.
+    fn continued_old_version(&self) -> JobVersion {
         let mut old = self.old.clone();
+        old.graph.options.holds_input = false;
         for source in &mut old.sources {
             let mut combined = self.combined.iter().flat_map(|combined| &combined.sources);
             if let Some(current) = combined.find(|current| current.uid == source.uid) {
@@ -263,10 +264,7 @@ impl JobRecord {
                 Code::FailedPrecondition,
                 format!("job {} is {} and cannot be updated", self.id, self.state),
             )
-            .with_hint(
-                "Continue a job that has ended with `weir resume JOB SCRIPT`. `weir job script JOB VERSION` prints the \
-                 script of an earlier version.",
-            ));
+            .with_hint("Add --resume to continue a job that has ended."));
         }
         Ok(self.update.as_ref().map_or(1, |update| update.number.saturating_add(1)))
     }
@@ -390,8 +388,9 @@ impl JobRecord {
             }
         }
         // Once the savepoint exists, the sources may be paused, so the job restarts even if its graph is unchanged.
-        if update.savepoint.is_some() || !plan.takes_savepoint() || update.state != UpdateState::Saving {
-            self.restart_with(&plan.old_with_added_splits(), update);
+        let may_be_paused = update.savepoint.is_some() || !plan.takes_savepoint() || plan.old.graph.options.holds_input;
+        if may_be_paused || update.state != UpdateState::Saving {
+            self.restart_with(&plan.continued_old_version(), update);
         }
         update.state = if failure.is_some() { UpdateState::Failed } else { UpdateState::Cancelled };
         update.failure = failure.map(|error| if plan.recipe.is_resync { error } else { with_repeat_hint(error) });

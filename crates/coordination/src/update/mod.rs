@@ -314,6 +314,11 @@ fn design(input: &UpdateInput<'_>, reuse: StateReuse) -> Result<UpdateDesign> {
     Ok(UpdateDesign { combined, new, recipe, steps })
 }
 
+/// Returns whether an update was rejected because its results would not be exact.
+pub fn is_obstacle(error: &Error) -> bool {
+    error.message.starts_with(OBSTACLE)
+}
+
 fn obstacle(reason: String) -> Error {
     Error::new(Code::FailedPrecondition, format!("{OBSTACLE}{reason}"))
 }

@@ -9,6 +9,7 @@ use weir_types::connector::{SinkStorage, TableRelation};
 use weir_types::graph::Operator;
 use weir_types::ids::OperatorId;
 use weir_types::migration::StateVerdict;
+use weir_types::output::CommittedSink;
 use weir_types::update::{PartialResult, ResultPath, SinkCorrection};
 
 use super::dead_letters::new_failures;
@@ -221,10 +222,14 @@ impl SinkPlan {
         }
         let stored = resync::stored_rows(input, table, past)?;
         let is_distrusted = input.strategy.resync.is_some_and(|resync| resync.rewrites) && stored.is_none();
+        // A job that holds its input does not repeat the rows that it wrote after its snapshot.
+        let may_be_ahead = input.job.graph.options.holds_input
+            && writer.spec.connector.takes() == Takes::AllButUpdateBefore
+            && CommittedSink::of(input.graph).iter().all(|committed| committed.uid != writer.uid());
         self.corrections.push(SinkCorrection {
             old: if stored.is_some() { Vec::new() } else { old_results(input, &old, past)? },
             new: new_results(input, &new, next),
-            rewrites_all: doubt.is_some() || is_distrusted,
+            rewrites_all: doubt.is_some() || is_distrusted || may_be_ahead,
             stored,
             ..correction(table.old[0], writer)
         });

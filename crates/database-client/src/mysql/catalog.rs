@@ -58,16 +58,21 @@ pub async fn describe(connection: &mut Conn, table: &TableName) -> Result<TableD
         }
         unique_keys.push(key);
     }
-    Ok(TableDescription {
+    let mut description = TableDescription {
         name: TableName::new(&schema, &name),
         columns,
         replication_key: primary_key.clone(),
+        is_replicable_without_key: false,
         primary_key,
         unique_keys,
         estimated_rows,
         is_view,
         oid: None,
-    })
+    };
+    if description.replication_key.is_empty() {
+        description.replication_key = description.required_unique_key();
+    }
+    Ok(description)
 }
 
 async fn rows<T: FromRow>(connection: &mut Conn, query: String) -> Result<Vec<T>> {

@@ -82,6 +82,7 @@ impl StatelessClient {
             primary_key: Vec::new(),
             unique_keys: Vec::new(),
             replication_key: Vec::new(),
+            is_replicable_without_key: false,
             estimated_rows: None,
             is_view: true,
             oid: None,
@@ -106,6 +107,7 @@ fn parse(table: &TableName, rows: Vec<Vec<Option<String>>>) -> Result<TableDescr
         primary_key: Vec::new(),
         unique_keys: Vec::new(),
         replication_key: Vec::new(),
+        is_replicable_without_key: found.flags[2],
         estimated_rows: estimated_rows.as_ref().and_then(|rows| rows.parse().ok()),
         is_view: found.flags[0],
         oid: Some(found.id),
@@ -128,9 +130,7 @@ fn parse(table: &TableName, rows: Vec<Vec<Option<String>>>) -> Result<TableDescr
         description.replication_key.clone_from(&description.primary_key);
     }
     if logs_whole_rows && description.replication_key.is_empty() {
-        let is_required = |name: &String| description.column(name).is_ok_and(|column| !column.is_nullable);
-        let key = description.unique_keys.iter().find(|key| key.iter().all(is_required)).cloned();
-        description.replication_key = key.unwrap_or_default();
+        description.replication_key = description.required_unique_key();
     }
     Ok(description)
 }

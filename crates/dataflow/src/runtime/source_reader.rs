@@ -96,6 +96,8 @@ pub struct SourceReader {
     aligner: Aligner,
     /// Whether a barrier waits for the reader to read more.
     delays_barrier: bool,
+    /// Whether a barrier waits for the end of a transaction of the source.
+    awaits_boundary: bool,
     /// When the idle timers were last checked.
     checked_at: Instant,
     last_rows_at: Instant,
@@ -162,6 +164,7 @@ impl SourceReader {
             summary: TimeSummary::default(),
             aligner: Aligner::new(rules.alignment),
             delays_barrier: false,
+            awaits_boundary: false,
             checked_at: now,
             last_rows_at: now,
             future_rows: 0,
@@ -262,11 +265,16 @@ impl SourceReader {
 
     /// See [`Source::try_pass_barrier`].
     pub(crate) fn try_pass_barrier(&mut self, barrier: BarrierId) -> bool {
-        !self.files.as_ref().is_some_and(Files::is_listing_once) && self.source.try_pass_barrier(barrier)
+        if self.files.as_ref().is_some_and(Files::is_listing_once) {
+            return false;
+        }
+        self.awaits_boundary = !self.source.try_pass_barrier(barrier);
+        !self.awaits_boundary
     }
 
     /// See [`Source::abandon_barrier`].
     pub(crate) fn abandon_barrier(&mut self, barrier: BarrierId) {
+        self.awaits_boundary = false;
         self.source.abandon_barrier(barrier);
     }
 
@@ -324,7 +332,8 @@ impl SourceReader {
         if self.pairing.awaits_mark() {
             return Ok(if self.waiting.is_empty() { self.pairing.next_mark().await } else { ReaderEvent::Pause });
         }
-        let is_reading = !self.is_exhausted && !self.summary.are_all_paused();
+        let is_held = self.pairing.holds_input && !self.delays_barrier && !self.awaits_boundary;
+        let is_reading = !self.is_exhausted && !self.summary.are_all_paused() && !is_held;
         if !self.waiting.is_empty() {
             let event = if is_reading { self.source.next().now_or_never() } else { None };
             return event.map_or(Ok(ReaderEvent::Pause), |event| event.map(ReaderEvent::Event));

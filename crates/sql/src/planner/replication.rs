@@ -1,23 +1,29 @@
 //! Expands `REPLICATE DATABASE` into a CDC table, a target and an INSERT for each table of the database.
 
+mod row_filters;
+
 use std::sync::Arc;
 
-use arrow::datatypes::Schema;
+use arrow::datatypes::{DataType, Schema};
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::{Location, Span};
 use weir_connector_kinds::cdc;
-use weir_connector_kinds::jdbc::URL;
+use weir_connector_kinds::jdbc::{COUNT_COLUMN, COUNTS_ROWS, Dialect, URL};
+use weir_connector_kinds::kafka::{DEBEZIUM_EVENTS, EVENT_SOURCE, KEY_FORMAT};
 use weir_connector_kinds::replication::{
-    BEHAVIOR, Discovery, EXCLUDED, EXCLUDED_COLUMNS, EXISTING_ROWS, ExistingRows, PlannedTypes, ReplicatedTable,
-    Replication, SchemaChangeBehavior, TABLE_NAME, TargetConnector, TargetKind, endpoints, source_dialect,
+    BEHAVIOR, Discovery, EXCLUDED, EXCLUDED_COLUMNS, EXISTING_ROWS, ExistingRows, PlannedTypes, ROW_FILTER,
+    ReplicatedTable, Replication, RowFilter, SchemaChangeBehavior, TABLE_NAME, TargetConnector, TargetKind, endpoints,
+    source_dialect,
 };
 use weir_types::access::Secret;
-use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec, SinkSpec};
+use weir_types::connector::KEY_FIELDS;
+use weir_types::graph::{AggregateFunction, ConnectorSpec, JobGraph, OperatorSpec, SinkSpec};
+use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE};
 use weir_types::{Error, Result};
 
 use super::{Planner, Write};
 use crate::error::{invalid, placed};
-use crate::relations::{Table, column};
+use crate::relations::{Call, Column, Kind, OnEmpty, Origin, Rel, Table, column};
 use crate::syntax::data_type::parse_type;
 use crate::syntax::replicate::Replicate;
 use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
@@ -57,6 +63,14 @@ impl OptionList {
         Some(list.split(is_separator).map(str::trim).collect::<Vec<_>>().join("|"))
     }
 
+    fn take_row_filters(&mut self) -> Result<Vec<RowFilter>> {
+        let filters = self.options.extract_if(.., |(option, _)| option.key.starts_with(ROW_FILTER));
+        let parse = |(option, condition): (TableOption, Secret)| {
+            row_filters::parse(&option.key[ROW_FILTER.len()..], condition.reveal(), option.value_location)
+        };
+        filters.map(parse).collect()
+    }
+
     fn set(&mut self, key: &str, value: &str) {
         self.take(key);
         let option = TableOption { key: key.to_owned(), location: self.at, value_location: self.at, source: None };
@@ -83,6 +97,8 @@ impl Planner<'_> {
         let excluded_columns = excluded_columns.into_iter().flatten().reduce(|one, other| format!("{one}|{other}"));
         let included_columns = source.take_patterns(DEBEZIUM_INCLUDED_COLUMNS);
         let existing_rows = source.take(EXISTING_ROWS).as_deref().map(ExistingRows::parse).transpose().map_err(here)?;
+        let existing_rows = existing_rows.unwrap_or_default();
+        let row_filters = source.take_row_filters()?;
         source.set_default(TABLE_NAME, ".*");
         let mut request = request(&source.options, at)?;
         let connector = request.connector.clone();
@@ -100,12 +116,20 @@ impl Planner<'_> {
         }
 
         let schemas = connector.text(schema_option).unwrap_or("public").to_owned();
+        // The counts must have seen every row, and the sink deletes all equal rows, whoever has written them.
+        let counts_rows = kind != TargetKind::Topics
+            && !target.get(DELIVERY_GUARANTEE).is_some_and(|guarantee| guarantee.eq_ignore_ascii_case(EXACTLY_ONCE))
+            && existing_rows != ExistingRows::Keep
+            && connector.kind.copies_rows(&connector)
+            && self.settings.options.state_ttl_ms == 0;
         let discovery = Discovery {
             schemas,
             tables: connector.required(TABLE_NAME)?.to_owned(),
             excluded,
             excluded_columns,
             included_columns,
+            row_filters,
+            counts_rows,
             target: kind,
         };
         discovery.filter().and(discovery.column_filter()).map(drop).map_err(here)?;
@@ -117,6 +141,11 @@ impl Planner<'_> {
                 "Check '{schema_option}', '{TABLE_NAME}', '{EXCLUDED}' and the user's privileges."
             )));
         }
+        let is_unused = |filter: &&RowFilter| !found.tables.iter().any(|table| filter.applies_to(table));
+        if let Some(RowFilter { table, .. }) = discovery.row_filters.iter().find(is_unused) {
+            return Err(invalid(at, format!("option '{ROW_FILTER}{table}' names no table that is replicated"))
+                .with_hint("Write the name of one table, with or without its schema."));
+        }
         let mut replication = Replication {
             database: connector.text("database-name").unwrap_or_default().to_owned(),
             discovery,
@@ -126,7 +155,7 @@ impl Planner<'_> {
             target_keys: Vec::new(),
             tables: found.tables.clone(),
             retired: Vec::new(),
-            existing_rows: existing_rows.unwrap_or_default(),
+            existing_rows,
             prefilled: Vec::new(),
             parked: Vec::new(),
         };
@@ -136,6 +165,10 @@ impl Planner<'_> {
                 source.set(key, &value);
             }
             target.set(kind.name_option(), &replication.target_of(table)?);
+            if target.get(DEBEZIUM_EVENTS).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+                target.set_default(KEY_FORMAT, "json");
+                target.set(KEY_FIELDS, &table.key.join(";"));
+            }
             let write = self.copy(&replication, table, [&source, &target])?;
             self.writes.push(write);
         }
@@ -171,7 +204,7 @@ impl Planner<'_> {
     fn copy(&self, plan: &Replication, table: &ReplicatedTable, [source, target]: [&OptionList; 2]) -> Result<Write> {
         let at = source.at;
         let name = table.qualified_name();
-        let sink = Arc::new(self.declared_table(&format!("{name} (target)"), table, target)?);
+        let mut sink = self.declared_target(table, target)?;
         let mut scan = self.declared_table(&name, table, source)?;
         PlannedTypes::store(plan, table, &mut scan.connector);
         // A topic cannot be read back, so a resync finds its old rows in state.
@@ -179,7 +212,9 @@ impl Planner<'_> {
         if keeps_rows || self.settings.upsert_tables.contains(&name) {
             cdc::prefer_upserts(&mut scan.connector);
         }
-        if !keeps_rows {
+        if keeps_rows {
+            sink.connector.set(&EVENT_SOURCE, &event_source(plan, table, source_dialect(&scan.connector)?.0));
+        } else {
             self.ignore_deferrable_key(&mut scan);
         }
         let Entry::Table(scan, mut rows) = Entry::table(scan)? else {
@@ -188,8 +223,30 @@ impl Planner<'_> {
         if keeps_rows && !scan.connector.is_upsert() {
             rows = upsert::latest_changes(&scan, rows)?;
         }
+        for filter in plan.discovery.filters_of(table) {
+            rows = row_filters::apply(filter, rows, self.time_zone(), at)?;
+        }
+        if table.key.is_empty() {
+            rows = counted(rows, sink.columns.clone());
+        }
         let rel = rows.project((0..).map(column).zip(sink.columns.iter().cloned()));
-        Ok(Write { table: sink, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
+        let restore = self.settings.restore.clone();
+        Ok(Write { table: Arc::new(sink), rel, at, is_batch: self.settings.is_batch, restore })
+    }
+
+    /// The target of a table without a key has each distinct row once, with its count.
+    fn declared_target(&self, table: &ReplicatedTable, options: &OptionList) -> Result<Table> {
+        let name = format!("{} (target)", table.qualified_name());
+        if !table.key.is_empty() {
+            return self.declared_table(&name, table, options);
+        }
+        let key = table.columns.iter().map(|column| column.name.clone()).collect();
+        let mut target = self.declared_table(&name, &ReplicatedTable { key, ..table.clone() }, options)?;
+        target.columns.iter_mut().for_each(|column| column.nullable = true);
+        target.columns.push(Column::plain(COUNT_COLUMN, DataType::Int64, false));
+        target.origins.push(Origin::Physical);
+        target.connector.set(&COUNTS_ROWS, &());
+        Ok(target)
     }
 
     fn declared_table(&self, name: &str, table: &ReplicatedTable, options: &OptionList) -> Result<Table> {
@@ -208,6 +265,32 @@ impl Planner<'_> {
         }
         create::create(&definition, at, self.time_zone(), &self.catalog.functions)
     }
+}
+
+/// Groups rows by all of their columns, and appends the count.
+fn counted(input: Arc<Rel>, columns: Vec<Column>) -> Arc<Rel> {
+    let keys = (0..input.columns.len()).map(column).collect();
+    let count = Call {
+        function: AggregateFunction::Count,
+        argument: None,
+        distinct: false,
+        filter: None,
+        data_type: DataType::Int64,
+        nullable: false,
+    };
+    let calls = vec![count];
+    let kind =
+        Kind::Group { input, keys, sets: Vec::new(), calls, hint: None, window_end: None, on_empty: OnEmpty::NoRow };
+    Arc::new(Rel { kind, columns })
+}
+
+/// Returns the members of `source` with which Debezium names a table.
+fn event_source(plan: &Replication, table: &ReplicatedTable, dialect: Dialect) -> Vec<(String, String)> {
+    let place = match dialect {
+        Dialect::Postgres => vec![("connector", "postgresql"), ("db", &plan.database), ("schema", &table.schema)],
+        Dialect::MySql => vec![("connector", "mysql"), ("db", &table.schema)],
+    };
+    place.into_iter().chain([("table", &*table.name)]).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 /// Returns the options that the user has set. The planner derives the others for each table.
@@ -240,7 +323,13 @@ pub fn replication_statement(replication: &Replication, graph: &JobGraph) -> Res
         (EXCLUDED, excluded.as_deref()),
         (EXISTING_ROWS, Some(replication.existing_rows.as_str())),
     ];
-    let source = option_list(source, &replication.source_keys, &patterns);
+    let mut source = option_list(source, &replication.source_keys, &patterns);
+    for filter in &replication.discovery.row_filters {
+        if replication.tables.iter().any(|table| filter.applies_to(table)) {
+            source +=
+                &format!(", {} = {}", literal(&format!("{ROW_FILTER}{}", filter.table)), literal(&filter.condition));
+        }
+    }
     let target =
         option_list(target, &replication.target_keys, &[(kind.name_option(), Some(&replication.target_pattern))]);
     Ok(Secret::new(format!("{declarations}REPLICATE DATABASE ({source}) INTO ({target})")))

@@ -3,7 +3,7 @@
 
 pub(crate) mod alter_table;
 pub(crate) mod assignments;
-mod characters;
+pub(crate) mod characters;
 pub(crate) mod clauses;
 pub(crate) mod comments;
 pub(crate) mod create_function;

@@ -57,6 +57,8 @@ pub enum SettingName {
     TypeDetails,
     MaterializedTable,
     MaterializedKey,
+    CountsRows,
+    EventSource,
 }
 
 /// The reason why a table has a setting, from which follows whether a change of it matters.
@@ -73,7 +75,7 @@ pub enum SettingPurpose {
 }
 
 /// The stored key and the purpose of every setting.
-const SETTINGS: [(SettingName, &str, SettingPurpose); 22] = [
+const SETTINGS: [(SettingName, &str, SettingPurpose); 24] = [
     (SettingName::Hosts, "$hosts", SettingPurpose::Restriction),
     (SettingName::Roots, "$roots", SettingPurpose::Restriction),
     (SettingName::CloudIdentity, "$identity", SettingPurpose::Restriction),
@@ -96,6 +98,8 @@ const SETTINGS: [(SettingName, &str, SettingPurpose); 22] = [
     (SettingName::TypeDetails, "$type-details", SettingPurpose::Rows),
     (SettingName::MaterializedTable, "$materialized-table", SettingPurpose::Rows),
     (SettingName::MaterializedKey, "$materialized-key", SettingPurpose::Rows),
+    (SettingName::CountsRows, "$counts-rows", SettingPurpose::Rows),
+    (SettingName::EventSource, "$event-source", SettingPurpose::Operation),
 ];
 
 impl SettingName {
@@ -133,7 +137,8 @@ impl<T> Setting<T> {
 }
 
 impl Setting<()> {
-    const fn flag(name: SettingName) -> Self {
+    /// Declares a setting that is either present or absent.
+    pub const fn flag(name: SettingName) -> Self {
         Self::new(name, |()| "true".to_owned(), |_| Some(()))
     }
 }
@@ -208,6 +213,6 @@ mod tests {
     #[test]
     fn every_name_has_its_own_row() {
         assert!(SETTINGS.iter().enumerate().all(|(index, (name, ..))| *name as usize == index));
-        assert_eq!(SettingName::MaterializedKey as usize + 1, SETTINGS.len());
+        assert_eq!(SettingName::EventSource as usize + 1, SETTINGS.len());
     }
 }

@@ -105,6 +105,10 @@ pub struct JobOptions {
     /// The name of the group of materialized tables that the job maintains, if it is the job of a group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub table_group: Option<String>,
+    /// Whether the job was resumed in order to be updated. Its sources then stay at their positions until the update has ended,
+    /// so the old version neither fails on the same row again nor writes the results of new rows.
+    #[serde(skip)]
+    pub holds_input: bool,
     /// All other settings, which individual operators can interpret.
     pub other: BTreeMap<String, String>,
 }
@@ -219,6 +223,7 @@ impl Default for JobOptions {
             functions: JobFunctions::new(),
             overrides: BTreeMap::new(),
             table_group: None,
+            holds_input: false,
             other: BTreeMap::new(),
         }
     }

@@ -16,7 +16,7 @@ use choice::{Choice, generator};
 use job::{Edit, FromNowEdit, Job};
 use query::Clauses;
 use setup::Setup;
-use step::{Process, Renewal, Step, UpdateState, Volume};
+use step::{Process, Renewal, Step, UpdateFault, UpdateState, Volume};
 
 /// A job and the events of its life. Its text form is one line of JSON, the scenario's *script*.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -67,7 +67,20 @@ impl Scenario {
         scenario.add_rotation(&mut generator(seed, "rotation"));
         scenario.add_group(&mut generator(seed, "group"));
         scenario.add_cluster_events(&mut generator(seed, "cluster"));
+        scenario.add_suspension(&mut generator(seed, "suspension"));
         scenario
+    }
+
+    /// Lets one of the updates meet a suspended job.
+    fn add_suspension(&mut self, random: &mut Random) {
+        let is_possible = Step::Resume.applies_to(&self.job()) && random.below(4) == 0;
+        let mut faults = self.steps.iter_mut().filter_map(|step| match step {
+            Step::Update(_, fault @ None) => Some(fault),
+            _ => None,
+        });
+        if let Some(fault) = faults.next_back().filter(|_| is_possible) {
+            *fault = Some(UpdateFault::Suspension);
+        }
     }
 
     /// Lets the input expire before one of the steps, and returns from the last update.

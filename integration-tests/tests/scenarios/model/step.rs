@@ -100,6 +100,8 @@ pub(crate) enum UpdateFault {
     /// Kills a process once the update has reached a state, or has ended.
     Kill(Process, UpdateState),
     Crash(UpdateStage),
+    /// The job is suspended first, and the update resumes it.
+    Suspension,
 }
 
 impl Step {
@@ -154,6 +156,7 @@ impl Step {
             | Self::PinCheckpoint
             | Self::Restore(_)
             | Self::ChangeAccess => true,
+            Self::Update(edits, Some(UpdateFault::Suspension)) => job.edited(edits).is_some() && tolerates_replay,
             Self::Update(edits, fault) => {
                 job.edited(edits).is_some() && (fault.is_none() || (is_exactly_once && tolerates_faults))
             }
@@ -206,7 +209,7 @@ impl Step {
             Self::Update(edits, fault) => {
                 let fault = fault.map(|fault| match fault {
                     UpdateFault::Kill(process, _) => format!("update_fault=Kill({process:?})"),
-                    UpdateFault::Crash(_) => format!("update_fault={fault:?}"),
+                    UpdateFault::Crash(_) | UpdateFault::Suspension => format!("update_fault={fault:?}"),
                 });
                 edits.iter().map(|(edit, _)| format!("edit={edit:?}")).chain(fault).collect()
             }

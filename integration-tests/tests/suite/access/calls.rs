@@ -66,6 +66,7 @@ fn case(call: &Call, site: &Site) -> (Takes, Vec<u8>) {
         "RescaleJob" => (Operator, message!(client::RescaleJobRequest, job: job, parallelism: 2u32)),
         "UpdateJob" => (Developer, message!(client::UpdateJobRequest, job: job)),
         "DescribeUpdate" | "CancelUpdate" => (Developer, message!(client::JobRequest, job: job)),
+        "CutOver" => (Developer, message!(client::CutOverRequest, job: job)),
         "ResumeJob" => {
             (Developer, message!(client::ResumeJobRequest, job: job, options: [("a".to_owned(), "b".to_owned())]))
         }

@@ -1,5 +1,6 @@
 //! Tests `weir apply`: the actions that it takes, and the state that its jobs keep.
 
+mod ended_jobs;
 mod history;
 mod projects;
 
@@ -241,10 +242,15 @@ async fn a_job_without_slots_is_corrected_and_an_incompatible_edit_needs_consent
     covering(&cluster, &id, 3).await;
 
     cluster.weir_json(&["stop", &id]);
+    let partitions = cluster.weir_json(&["stream", "describe", "test/in"])["partitions"].take();
+    for partition in partitions.as_array().expect("partitions") {
+        let end = format!("{}={}", partition["partition"], partition["end"]);
+        cluster.weir_json(&["stream", "truncate", "test/in", "--before", &end, "--force"]);
+    }
     cluster.write("jobs/totals.sql", &growing_script().replace("SUM(reading)", "SUM(reading * 10)"));
     let (code, report) = try_apply(&cluster, &[]);
     assert_eq!(code, 8, "{report:#}");
     assert!(report["resources"][0]["error"]["hint"].as_str().expect("a hint").ends_with("--start-empty totals."));
     assert_eq!(apply(&cluster, &["--start-empty", "totals"]), ["submit totals"]);
-    assert_eq!(final_totals(&cluster).await, ["4 40"]);
+    assert_eq!(final_totals(&cluster).await, ["1 10"]);
 }

@@ -2,7 +2,10 @@
 
 mod access;
 mod constraints;
+mod cutover;
 mod databases;
+mod debezium_events;
+mod keyless;
 mod migrations;
 mod misfits;
 mod parking;
@@ -13,6 +16,7 @@ mod rejections;
 mod replays;
 mod replication;
 mod resyncs;
+mod row_filters;
 mod updates;
 mod widening;
 mod writing;

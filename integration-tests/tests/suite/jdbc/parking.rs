@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use weir_integration_tests::cluster::Cluster;
-use weir_testkit::database::{DatabaseServer, Product};
+use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 
 use super::databases::{await_equal, copy_in, create_shop, statement};
 use super::{OpenSession, Site};
@@ -124,4 +124,26 @@ fn a_locked_target_and_a_value_that_cannot_be_read_park_only_their_table() {
     site.server.sql("UPDATE shop.notes SET day = '2026-02-01'");
     becomes(0, || site.cluster.weir(&["resync", job, "shop.notes"]).code);
     follows(notes);
+}
+
+#[test]
+fn every_missing_privilege_is_reported_and_parks_only_its_table() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    create_shop(site);
+    site.server.sql(&format!(
+        "CREATE ROLE reader LOGIN REPLICATION PASSWORD '{PASSWORD}'; GRANT USAGE ON SCHEMA shop TO reader;
+         CREATE PUBLICATION shop FOR TABLE shop.orders, shop.notes"
+    ));
+    let script = statement(site, ", 'debezium.publication.name' = 'shop'", &copy_in(&site.server));
+    let script = script.replacen(&format!("'username' = '{}'", site.server.user()), "'username' = 'reader'", 1);
+    let rejection = site.run_attached(&script).stderr;
+    assert!(["table shop.notes", "table shop.orders"].iter().all(|table| rejection.contains(table)), "{rejection}");
+
+    site.server.sql("GRANT SELECT ON shop.orders, shop.notes TO reader");
+    let job = &submit(&site.cluster, &script, &[]);
+    await_equal(site, job, BOTH);
+    site.server.sql("REVOKE SELECT ON shop.notes FROM reader; ALTER TABLE shop.notes ADD added INT DEFAULT 1");
+    await_parked(site, job, "permission denied");
+    site.server.sql("GRANT SELECT ON shop.notes TO reader");
+    await_equal(site, job, BOTH);
 }

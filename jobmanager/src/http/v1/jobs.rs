@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 use weir_api_json::diagnosis::JobDiagnosis;
-use weir_api_json::jobs::{Job, JobDetail, JobImport, JobLog, JobUpdate, JobVersion, Rescaling, SubmittedJob};
+use weir_api_json::jobs::{Cutover, Job, JobDetail, JobImport, JobLog, JobUpdate, JobVersion, Rescaling, SubmittedJob};
 use weir_api_json::snapshots::Snapshot;
 use weir_proto::pb::client::v1 as pb;
 use weir_types::{Error, Result};
@@ -41,6 +41,7 @@ pub(super) fn register(routes: &mut Routes) {
     routes.add(Method::POST, "/jobs/{job}/update", "UpdateJob", "Replace a running job's script", update_job);
     routes.add(Method::POST, "/jobs/{job}/rollback", "UpdateJob", "Return to a job's previous version", roll_back_job);
     routes.add(Method::POST, "/jobs/{job}/resync", "UpdateJob", "Copy a job's CDC tables again", resync_job);
+    routes.add(Method::POST, "/jobs/{job}/cutover", "CutOver", "Copy a database's indexes and sequences", cut_over);
     routes.add(Method::GET, "/jobs/{job}/update", "DescribeUpdate", "Show a job's latest update", get_update);
     routes.add(
         Method::DELETE,
@@ -321,12 +322,15 @@ struct UpdateRequest {
     /// Keep all compatible state, and apply the edit to new rows only.
     #[serde(default)]
     from_now: bool,
+    /// Resume the job first if it has failed, or was suspended or stopped. The result then has the id of the new job.
+    #[serde(default)]
+    resume: bool,
     /// The lifetime of the savepoint of the old version; one hour by default.
     keep_savepoint_ms: Option<u64>,
 }
 
 async fn update_job(call: ApiCall, scope: NameScope, body: UpdateRequest) -> Result<Json<JobUpdate>> {
-    let UpdateRequest { sql, options, plan_only, from_now, keep_savepoint_ms } = body;
+    let UpdateRequest { sql, options, plan_only, from_now, resume, keep_savepoint_ms } = body;
     let request = pb::UpdateJobRequest {
         request_id: call.request_id(),
         job: call.path("job"),
@@ -335,6 +339,7 @@ async fn update_job(call: ApiCall, scope: NameScope, body: UpdateRequest) -> Res
         options,
         plan_only,
         from_now,
+        resumes: resume,
         keep_savepoint_ms,
         ..Default::default()
     };
@@ -350,12 +355,15 @@ struct RollbackRequest {
     /// Keep all compatible state, and apply the previous version to new rows only.
     #[serde(default)]
     from_now: bool,
+    /// Resume the job first if it has failed, or was suspended or stopped. The result then has the id of the new job.
+    #[serde(default)]
+    resume: bool,
     /// The lifetime of the savepoint of the current version; one hour by default.
     keep_savepoint_ms: Option<u64>,
 }
 
 async fn roll_back_job(call: ApiCall, scope: NameScope, body: RollbackRequest) -> Result<Json<JobUpdate>> {
-    let RollbackRequest { plan_only, from_now, keep_savepoint_ms } = body;
+    let RollbackRequest { plan_only, from_now, resume, keep_savepoint_ms } = body;
     let request = pb::UpdateJobRequest {
         request_id: call.request_id(),
         job: call.path("job"),
@@ -363,6 +371,7 @@ async fn roll_back_job(call: ApiCall, scope: NameScope, body: RollbackRequest) -
         rollback: true,
         plan_only,
         from_now,
+        resumes: resume,
         keep_savepoint_ms,
         ..Default::default()
     };
@@ -394,6 +403,19 @@ async fn resync_job(call: ApiCall, scope: NameScope, body: ResyncRequest) -> Res
         ..Default::default()
     };
     Ok(Json(JobUpdate::from(&rpc!(call.update_job(request))?)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CutoverRequest {
+    /// Return the statements and change nothing.
+    #[serde(default)]
+    plan_only: bool,
+}
+
+async fn cut_over(call: ApiCall, scope: NameScope, body: CutoverRequest) -> Result<Json<Cutover>> {
+    let request = pb::CutOverRequest { job: call.path("job"), namespace: scope.namespace, plan_only: body.plan_only };
+    Ok(Json(Cutover::from(&rpc!(call.cut_over(request))?)))
 }
 
 async fn get_update(call: ApiCall, scope: NameScope, _: Empty) -> Result<Json<JobUpdate>> {

@@ -34,6 +34,7 @@ impl From<&JobOptions> for pb::JobOptions {
             functions,
             overrides,
             table_group,
+            holds_input,
             other,
         } = options;
         Self {
@@ -55,6 +56,7 @@ impl From<&JobOptions> for pb::JobOptions {
             reset_watermarks_ahead_ms: *reset_ahead_ms,
             overrides: overrides.clone(),
             table_group: table_group.clone(),
+            holds_input: *holds_input,
             other: other.clone().into_iter().collect(),
             full_checkpoints: !checkpoints_incremental,
             state_ttl_ms: *state_ttl_ms,
@@ -118,6 +120,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             reset_watermarks_ahead_ms,
             overrides,
             table_group,
+            holds_input,
             other,
             full_checkpoints,
             restart,
@@ -149,6 +152,7 @@ impl TryFrom<pb::JobOptions> for JobOptions {
             },
             overrides,
             table_group,
+            holds_input,
             other: other.into_iter().collect(),
             checkpoints_incremental: !full_checkpoints,
             state_ttl_ms,

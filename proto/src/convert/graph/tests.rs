@@ -124,6 +124,7 @@ fn graph() -> JobGraph {
             restart: RestartStrategy::FailureRate { failures_max: 3, interval_ms: 2, delay_ms: 1 },
             state_ttl_ms: 5,
             table_group: Some("sales".to_owned()),
+            holds_input: true,
             overrides: BTreeMap::from([("table.exec.state.ttl".to_owned(), "5 ms".to_owned())]),
             functions: BTreeMap::new(),
             state_migrations: BTreeMap::from([(

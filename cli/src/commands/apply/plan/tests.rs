@@ -13,7 +13,7 @@ fn text() -> String {
 }
 
 fn script(text: &str) -> Script {
-    Script::new("shop", "a", text.to_owned())
+    Script::new("shop", "a", text.to_owned(), &Default::default())
 }
 
 /// Returns a job that `weir apply` has deployed, and that has been rescaled since.

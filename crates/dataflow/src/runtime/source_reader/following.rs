@@ -76,6 +76,8 @@ pub(crate) struct Pairing {
     is_rebuilding: bool,
     /// Whether the source has the constant rows of a table in a group, which no snapshot of that table may lack.
     precedes_barriers: bool,
+    /// Whether the source belongs to a version that reads only what a barrier needs.
+    pub(super) holds_input: bool,
 }
 
 struct Follower {
@@ -133,6 +135,7 @@ impl Pairing {
             is_rebuilding,
             precedes_barriers: plan.graph.options.table_group.is_some()
                 && context.spec.connector.kind.descriptor().is_internal,
+            holds_input: plan.graph.options.holds_input && original.is_none(),
         }
     }
 
@@ -156,7 +159,7 @@ impl Pairing {
     /// source decides.
     pub(super) fn may_jump(&self) -> bool {
         let has_jumped = |mark: &Mark| mark.watermark.0 > plausible_until_ms();
-        self.follower.as_ref().is_none_or(|follower| follower.target.as_ref().is_some_and(has_jumped))
+        !self.holds_input && self.follower.as_ref().is_none_or(|it| it.target.as_ref().is_some_and(has_jumped))
     }
 
     /// Returns whether the current connector instance reads a split.
@@ -177,9 +180,10 @@ impl Pairing {
 impl SourceReader {
     /// Gives the reader its part in a rebuild.
     pub(crate) fn paired(mut self, pairing: Pairing) -> Self {
-        if pairing.follower.is_some() {
-            // A split that waits for the next round is not idle.
+        if pairing.follower.is_some() || pairing.holds_input {
+            // A split that waits for the next round, or for the switch, is neither idle nor quiet.
             self.rules.idle_timeout = None;
+            self.rules.max_lag = None;
             self.idle_guard = None;
         }
         if let Some(files) = &mut self.files {

@@ -22,12 +22,16 @@ impl Run<'_> {
         let file = self.script_file(&new);
         let job_id = self.deployment.job_id.clone();
         let is_crashing = matches!(fault, Some(UpdateFault::Crash(_)));
-        if let Err(failure) = self.begin_update(&[&file, if is_crashing { "--plan" } else { "-d" }])? {
+        let begun = match fault {
+            Some(UpdateFault::Suspension) => self.suspend_and_update(&file)?,
+            _ => self.begin_update(&[&file, if is_crashing { "--plan" } else { "-d" }])?,
+        };
+        if let Err(failure) = begun {
             return self.judge_rejection(failure, edits, &new);
         }
         self.feed(Volume::Small, Lag::None);
         match fault {
-            None => {}
+            None | Some(UpdateFault::Suspension) => {}
             Some(UpdateFault::Kill(process, state)) => {
                 self.deployment.update_in(&format!("{state:?}").to_uppercase())?;
                 self.deployment.kill(process);
@@ -39,7 +43,9 @@ impl Run<'_> {
             }
         }
         // A fault may fail the update, but the old version must then continue and accept it again.
-        if fault.is_some() && self.deployment.update_in("COMPLETED")?["state"] == "FAILED" {
+        if fault.is_some_and(|fault| fault != UpdateFault::Suspension)
+            && self.deployment.update_in("COMPLETED")?["state"] == "FAILED"
+        {
             return self.update(edits, None);
         }
         self.last_edits = edits.to_vec();
@@ -162,9 +168,27 @@ impl Run<'_> {
     fn begin_update(&mut self, arguments: &[&str]) -> Result<Result> {
         // A checkpoint shows that the job has recovered from earlier faults, so that they cannot fail the update.
         self.deployment.operate(&["checkpoint"])?;
+        Ok(self.request_update(arguments).map(drop))
+    }
+
+    /// Like [`Self::begin_update`], for a job that is suspended with unread input. It runs again in any case.
+    fn suspend_and_update(&mut self, file: &str) -> Result<Result> {
+        self.deployment.operate(&["checkpoint"])?;
+        self.feed(Volume::Small, Lag::None);
+        self.deployment.operate(&["suspend"])?;
+        self.feed(Volume::Small, Lag::None);
+        let update = self.request_update(&[file, "-d", "--resume"]);
+        self.deployment.job_id = match &update {
+            Ok(update) => update["job_id"].as_str().expect("an id").to_owned(),
+            Err(_) => id_of(&self.deployment.weir(&["resume", "-d", &self.deployment.job_id])?),
+        };
+        Ok(update.map(drop))
+    }
+
+    fn request_update(&mut self, arguments: &[&str]) -> Result<serde_json::Value> {
         let update = self.deployment.weir(&[&["update", &self.deployment.job_id], arguments].concat());
         self.may_repeat_dead_letters |= update.as_ref().is_ok_and(|plan| plan.to_string().contains("can appear twice"));
-        Ok(update.map(drop))
+        update
     }
 
     fn complete_update(&mut self, new: Job) -> Result<Effect> {

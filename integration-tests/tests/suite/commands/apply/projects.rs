@@ -4,23 +4,23 @@ use serde_json::json;
 
 use super::*;
 
-const SOURCE: &str = "SET 'execution.checkpointing.interval' = '100 ms';
+pub(super) const SOURCE: &str = "SET 'execution.checkpointing.interval' = '100 ms';
     CREATE TABLE input (id INT) WITH ('connector' = 'stream-store', 'stream' = 'test/in');";
 
 /// Starts a cluster whose input has the ids 1 to 3.
-fn start() -> Cluster {
+pub(super) fn start() -> Cluster {
     let cluster = Cluster::start(1, 4);
     add_ids(&cluster, &[1, 2, 3]);
     cluster
 }
 
-fn add_ids(cluster: &Cluster, ids: &[i64]) {
+pub(super) fn add_ids(cluster: &Cluster, ids: &[i64]) {
     let rows: String = ids.iter().map(|id| json!({ "id": id }).to_string() + "\n").collect();
     cluster.weir_json(&["stream", "append", "test/in", &cluster.write("ids.jsonl", &rows), "--create", "1"]);
 }
 
 /// Replaces the directory.
-fn commit(cluster: &Cluster, files: &[(&str, &str)]) {
+pub(super) fn commit(cluster: &Cluster, files: &[(&str, &str)]) {
     let _missing_at_first = std::fs::remove_dir_all(cluster.path("jobs"));
     std::fs::create_dir(cluster.path("jobs")).expect("a directory");
     for (name, text) in files {
@@ -28,7 +28,7 @@ fn commit(cluster: &Cluster, files: &[(&str, &str)]) {
     }
 }
 
-fn sink(name: &str) -> String {
+pub(super) fn sink(name: &str) -> String {
     format!(
         "CREATE TABLE {name} (id INT) WITH ('connector' = 'stream-store', 'stream' = 'test/{name}',
            'sink.delivery-guarantee' = 'exactly-once');"
@@ -39,12 +39,12 @@ fn copy_to(name: &str) -> String {
     format!("{} INSERT INTO {name} SELECT id FROM input;", sink(name))
 }
 
-fn copies(sinks: &[&str]) -> String {
+pub(super) fn copies(sinks: &[&str]) -> String {
     format!("{SOURCE} {}", sinks.iter().copied().map(copy_to).collect::<String>())
 }
 
 #[track_caller]
-fn has_ids(cluster: &Cluster, sink: &str, expected: &[i64]) {
+pub(super) fn has_ids(cluster: &Cluster, sink: &str, expected: &[i64]) {
     becomes(expected, || {
         let rows = read(cluster, &format!("test/{sink}"));
         let mut ids: Vec<_> = rows.iter().filter_map(|row| row["id"].as_i64()).collect();
@@ -54,7 +54,7 @@ fn has_ids(cluster: &Cluster, sink: &str, expected: &[i64]) {
 }
 
 #[track_caller]
-fn has_row(cluster: &Cluster, query: &str, expected: &Value) {
+pub(super) fn has_row(cluster: &Cluster, query: &str, expected: &Value) {
     becomes(Some(expected.clone()), || {
         serde_json::from_str::<Value>(&cluster.weir(&["sql", "--format", "json", "-e", query]).stdout).ok()
     });
@@ -342,6 +342,58 @@ fn a_reader_follows_the_job_that_creates_its_stream_and_a_copied_script_is_block
     commit(&cluster, &[("b.sql", &first), ("a.sql", &second), ("copy.sql", &first)]);
     let ran = cluster.weir(&["apply", &cluster.path("jobs")]);
     assert!(ran.code != 0 && (ran.stdout + &ran.stderr).contains("the scripts copy and b are equal"));
+    cluster.write("jobs/copy.sql", &first.replace("SELECT id", "SELECT id + 0"));
+    assert!(rejected(&cluster, &[]).1.ends_with("and job copy may write its rows again"));
     add_ids(&cluster, &[4]);
     has_ids(&cluster, "last", &[1, 2, 3, 4]);
+}
+
+#[test]
+fn a_table_is_not_changed_if_the_update_of_its_reader_would_be_rejected() {
+    let cluster = start();
+    let table = |more: &str| {
+        format!(
+            "{SOURCE} CREATE MATERIALIZED TABLE sums AS SELECT id % 1 AS k, SUM(id) AS s{more} FROM input GROUP BY id % 1;"
+        )
+    };
+    let reader = format!(
+        "SET 'execution.checkpointing.interval' = '100 ms'; {}
+         INSERT INTO a SELECT s FROM TO_CHANGELOG(input => TABLE sums) WHERE op <> 'UPDATE_BEFORE';",
+        sink("a")
+    );
+    commit(&cluster, &[("table.sql", &table("")), ("reader.sql", &reader)]);
+    assert_eq!(apply(&cluster, &["--wait"]), ["submit table", "submit reader"]);
+    commit(&cluster, &[("table.sql", &table(", MAX(id) AS m")), ("reader.sql", &reader)]);
+    for flags in [&["--plan"][..], &[]] {
+        let (actions, message) = rejected(&cluster, flags);
+        assert_eq!(actions, ["blocked table", "blocked reader"]);
+        assert!(message.starts_with("job reader could not follow the tables"), "{message}");
+    }
+    assert_eq!(apply(&cluster, &["--from-now", "reader"]), ["update table", "update reader"]);
+    add_ids(&cluster, &[4]);
+    becomes(Some(json!({"id": 10})), || read(&cluster, "test/a").pop());
+}
+
+#[test]
+fn a_table_that_moves_away_from_its_input_table_starts_from_the_stored_rows() {
+    let cluster = start();
+    let interval = "SET 'execution.checkpointing.interval' = '100 ms';";
+    let sums = format!(
+        "{SOURCE} CREATE MATERIALIZED TABLE sums AS SELECT id % 2 AS k, SUM(id) AS t FROM input GROUP BY id % 2;"
+    );
+    let overall = "CREATE MATERIALIZED TABLE overall AS SELECT SUM(t) AS s FROM sums;";
+    let reader = format!("{interval} CREATE MATERIALIZED TABLE doubled AS SELECT 2 * s AS n FROM overall;");
+    commit(&cluster, &[("sums.sql", &(sums.clone() + overall)), ("reader.sql", &reader)]);
+    assert_eq!(apply(&cluster, &["--wait"]), ["submit sums", "submit reader"]);
+    has_row(&cluster, "SELECT n FROM doubled", &json!({"n": 12}));
+    cluster.weir_json(&["stream", "truncate", "test/in", "--before", "0=3", "--force"]);
+
+    commit(
+        &cluster,
+        &[("sums.sql", &sums), ("overall.sql", &format!("{interval} {overall}")), ("reader.sql", &reader)],
+    );
+    assert!(rejected(&cluster, &[]).1.contains("which the new job overall would compute from"));
+    assert_eq!(apply(&cluster, &["--start-empty", "overall"]), ["update sums", "submit overall", "unchanged reader"]);
+    add_ids(&cluster, &[4]);
+    has_row(&cluster, "SELECT n FROM doubled", &json!({"n": 20}));
 }

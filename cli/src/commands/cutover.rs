@@ -1,0 +1,41 @@
+//! `weir cutover`: gives the targets of a replication the indexes and sequences of its source.
+
+use weir_api_json::jobs::Cutover;
+use weir_proto::pb::client::v1 as pb;
+use weir_types::{Code, Error, Result};
+
+use crate::args::Global;
+use crate::connect::{self, JobManager};
+use crate::identity::{Identity, NamespaceArgs};
+use crate::output;
+
+pub(crate) async fn run(global: &Global, job: String, plan_only: bool, namespace: &NamespaceArgs) -> Result<()> {
+    let request = pb::CutOverRequest { job, namespace: Identity::load(global)?.namespace(namespace)?, plan_only };
+    let cut_over = |mut jobmanager: JobManager, request| async move { jobmanager.cut_over(request).await };
+    let cutover = connect::ask(global, request, cut_over).await?;
+    if global.json {
+        output::print_view(&Cutover::from(&cutover))?;
+    } else if cutover.steps.is_empty() {
+        output::print("The targets have all indexes and sequences of the source.\n")?;
+    } else {
+        output::print(&cutover.steps.iter().map(step_text).collect::<String>())?;
+    }
+    if cutover.steps.iter().any(|step| step.outcome == "failed") {
+        return Err(Error::new(Code::FailedPrecondition, "some indexes or sequences could not be copied")
+            .with_hint("Remove the causes, and repeat the command."));
+    }
+    Ok(())
+}
+
+fn step_text(step: &pb::CutoverStep) -> String {
+    let mut text = format!("{}: {}\n", step.object, step.outcome);
+    if step.outcome != "copied" {
+        text.extend(step.statements.iter().map(|statement| format!("  {statement};\n")));
+    }
+    if let Some(error) = step.error.clone().map(Error::from) {
+        text.extend(
+            [Some(error.message), error.detail, error.hint].into_iter().flatten().map(|it| format!("  {it}\n")),
+        );
+    }
+    text
+}

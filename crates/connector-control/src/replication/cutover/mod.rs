@@ -1,0 +1,124 @@
+//! Gives the targets of a replication the indexes and sequences of its source, so that an application can move to them.
+//!
+//! Every step starts from the target as it is, so a cutover can be repeated. Nothing is dropped, and no sequence goes back.
+
+mod indexes;
+mod sequences;
+
+use std::time::Duration;
+
+use weir_connector_kinds::replication::{ReplicatedTable, Replication, TargetKind};
+use weir_database_client::{Session, TableDescription, TableName};
+use weir_types::graph::ConnectorSpec;
+use weir_types::{Code, Error, Result};
+
+use super::discovery;
+
+/// A long query in the target must not make all others queue behind a statement.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The change of one index or sequence.
+#[derive(Debug)]
+pub struct CutoverStep {
+    /// The kind and the name of the object in the source.
+    pub object: String,
+    /// The statements for the target. There are none if the object cannot be copied.
+    pub statements: Vec<String>,
+    /// The reason why the object is not copied. It is `UNSUPPORTED` if the target cannot have it.
+    pub error: Option<Error>,
+}
+
+/// A table of the source, with its target as it is now.
+struct TablePair<'a> {
+    table: &'a ReplicatedTable,
+    target: TableDescription,
+}
+
+impl TablePair<'_> {
+    fn source_name(&self) -> TableName {
+        TableName::new(&self.table.schema, &self.table.name)
+    }
+}
+
+struct Cutover<'a> {
+    plan: &'a Replication,
+    source: Session,
+    target: Session,
+    is_plan_only: bool,
+    steps: Vec<CutoverStep>,
+}
+
+/// Copies the indexes and sequences that the targets of `plan` lack, and returns a step for each. A step that fails does not
+/// prevent the others.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if the targets are topics or a table is parked, or the error of a connection.
+pub async fn cut_over(
+    (source, target): (&ConnectorSpec, &ConnectorSpec),
+    plan: &Replication,
+    is_plan_only: bool,
+) -> Result<Vec<CutoverStep>> {
+    if plan.discovery.target == TargetKind::Topics {
+        return Err(Error::new(Code::FailedPrecondition, "topics have no indexes and no sequences"));
+    }
+    if !plan.parked.is_empty() {
+        let names: Vec<_> = plan.parked.iter().map(ReplicatedTable::qualified_name).collect();
+        let message = format!("the targets of these parked tables are outdated: {}", discovery::listed(&names));
+        return Err(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show JOB` has the reasons."));
+    }
+    let source = discovery::connect(source).await?;
+    let mut target = crate::jdbc::connect(target).await?;
+    target.limit_lock_waits(LOCK_TIMEOUT).await?;
+    let mut pairs = Vec::new();
+    for table in &plan.tables {
+        let name = target.dialect().parse_table(&plan.target_of(table)?)?;
+        pairs.push(TablePair { table, target: target.describe(&name).await? });
+    }
+    let mut cutover = Cutover { plan, source, target, is_plan_only, steps: Vec::new() };
+    // MySQL can only number a column that has an index.
+    for pair in &pairs {
+        cutover.copy_indexes(pair).await?;
+    }
+    cutover.copy_sequences(&pairs).await?;
+    cutover.source.close();
+    cutover.target.close();
+    Ok(cutover.steps)
+}
+
+impl Cutover<'_> {
+    /// Runs and records a step, unless it has nothing to do.
+    async fn run(&mut self, object: String, statements: Result<Vec<String>>) -> Result<()> {
+        let (statements, mut error) = match statements {
+            Ok(statements) if statements.is_empty() => return Ok(()),
+            Ok(statements) => (statements, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        if !self.is_plan_only && error.is_none() {
+            error = self.execute(&statements).await.err();
+        }
+        if let Some(lost) = error.as_ref().filter(|error| error.code == Code::Unavailable) {
+            return Err(Error { message: format!("{object}: {}", lost.message), ..lost.clone() });
+        }
+        self.steps.push(CutoverStep { object, statements, error: error.map(Error::without_record_data) });
+        Ok(())
+    }
+
+    async fn execute(&mut self, statements: &[String]) -> Result<()> {
+        if self.target.dialect() == weir_database_client::Dialect::Postgres {
+            // One request is one transaction.
+            return self.target.execute(&statements.join("; ")).await;
+        }
+        for statement in statements {
+            self.target.execute(statement).await?;
+        }
+        Ok(())
+    }
+}
+
+fn unsupported(reason: impl Into<String>) -> Error {
+    Error::new(Code::Unsupported, reason)
+}
+
+fn malformed_catalog() -> Error {
+    Error::invalid("the database's catalog has an unexpected form")
+}

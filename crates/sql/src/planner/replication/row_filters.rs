@@ -1,0 +1,51 @@
+//! Binds the conditions with which `REPLICATE DATABASE` selects the rows of its tables.
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::TreeNode;
+use datafusion::logical_expr::Volatility;
+use datafusion::prelude::Expr;
+use sqlparser::tokenizer::{Location, Token};
+use weir_connector_kinds::replication::{ROW_FILTER, RowFilter};
+use weir_types::{Error, Result};
+
+use crate::bind::{Context, Scope};
+use crate::error::{invalid, relocated};
+use crate::relations::join::filtered;
+use crate::relations::{Rel, internal};
+use crate::syntax::characters::tokens;
+use crate::syntax::script::parse_expression;
+
+/// Parses the option of the table that the user has written as `table`.
+pub(super) fn parse(table: &str, condition: &str, at: Location) -> Result<RowFilter> {
+    let tokens = tokens(condition).map_err(|error| of_option(table, error, at))?;
+    let words = tokens.iter().filter_map(|token| match &token.token {
+        Token::Word(word) => Some(word.value.to_lowercase()),
+        _ => None,
+    });
+    Ok(RowFilter { table: table.to_owned(), condition: condition.to_owned(), words: words.collect() })
+}
+
+/// Returns the `rows` that satisfy a filter.
+pub(super) fn apply(filter: &RowFilter, rows: Arc<Rel>, time_zone: &str, at: Location) -> Result<Arc<Rel>> {
+    let bind = || {
+        let context = Context::new(Scope::nameless(&rows.columns), at, time_zone);
+        let condition = context.condition(&parse_expression(&filter.condition)?)?.expr;
+        let is_changing = |node: &Expr| {
+            Ok(matches!(node, Expr::ScalarFunction(call) if call.func.signature().volatility != Volatility::Immutable))
+        };
+        if condition.exists(is_changing).map_err(internal)? {
+            return Err(invalid(at, "the result must depend only on the row")
+                .with_hint("Replace the current time or the random number with a constant."));
+        }
+        Ok(condition)
+    };
+    let condition = bind().map_err(|error| of_option(&filter.table, error, at))?;
+    filtered(rows, vec![condition])
+}
+
+fn of_option(table: &str, error: Error, at: Location) -> Error {
+    let positioned = error.message.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
+    let cause = positioned.map_or(error.message.as_str(), |(_, cause)| cause);
+    relocated(at, &Error { message: format!("option '{ROW_FILTER}{table}' is invalid: {cause}"), ..error.clone() })
+}
