@@ -21,8 +21,9 @@ VALUES = "id, CAST(id % 1000 AS INT), CAST(id AS DECIMAL(12, 2)), 'order number 
 TRANSACTION_ROWS = 1000
 LATENCY_SAMPLES = 200
 PROCESSES = ("tm-1", "jobmanager", "store")
-SCENARIOS = ["log", "snapshot", "upsert", "latency", "tables"]
+SCENARIOS = ["log", "snapshot", "upsert", "latency", "tables", "migration"]
 TABLE_ROWS = 1000
+MIGRATION_SECONDS = 15
 
 
 @dataclass
@@ -194,6 +195,31 @@ class Bench:
     def tables(self) -> None:
         for count in (50, 500):
             self.replicate(count)
+
+    def migration(self) -> None:
+        """Adds a column to a large replicated table, and measures the delay of the changes of another one."""
+        rows = 2 * self.rows
+        self.server.sql(
+            f"CREATE SCHEMA live; CREATE TABLE live.large ({COLUMNS}, PRIMARY KEY (id)); CREATE TABLE live.ticks (id INT PRIMARY KEY);"
+            f"INSERT INTO live.large SELECT {VALUES} FROM generate_series(1, {rows}) id"
+        )
+        into = jdbc_options(self.server, "mirror.{table}")
+        with self.running.job(f"REPLICATE DATABASE ({capture_options(self.server, 'live')}, 'schema-name' = 'live') INTO ({into})"):
+            self.server.sql("INSERT INTO live.ticks VALUES (0)")
+            copied = "SELECT (SELECT count(*) FROM mirror.large) + (SELECT count(*) FROM mirror.ticks)"
+            wait_until(lambda: int(self.server.sql(copied)) == rows + 1, interval=2)
+            before = self.server.sql("SELECT clock_timestamp()")
+            self.server.sql(
+                "ALTER TABLE live.large ADD COLUMN extra TEXT; UPDATE live.large SET extra = 'x' WHERE id = 1;"
+                f"DO $$ BEGIN FOR n IN 1..{MIGRATION_SECONDS * 10} LOOP INSERT INTO live.ticks VALUES (n); COMMIT; PERFORM pg_sleep(0.1); END LOOP; END $$"
+            )
+            wait_until(lambda: self.server.sql("SELECT (SELECT count(*) FROM live.ticks) = (SELECT count(*) FROM mirror.ticks)") == "t")
+            delay = self.server.sql(
+                "SELECT extract(epoch FROM max(pg_xact_commit_timestamp(m.xmin) - pg_xact_commit_timestamp(l.xmin)))"
+                " FROM live.ticks l JOIN mirror.ticks m USING (id) WHERE id > 0"
+            )
+            written = self.server.sql(f"SELECT count(*) FROM mirror.large WHERE pg_xact_commit_timestamp(xmin) > '{before}'")
+        print(f"A new column in {rows} rows: {written} written, and another table delayed by at most {float(delay):.1f} s", flush=True)
 
     def replicate(self, count: int) -> None:
         """Replicates a schema of `count` tables, and then adds a column to one of them."""

@@ -11,6 +11,7 @@ pub mod inference;
 pub mod object_lines;
 pub mod overwrites;
 pub mod replication;
+mod reuse;
 pub mod schema_registry;
 pub mod secrets;
 
@@ -46,6 +47,7 @@ pub use self::capabilities::{
     TableChecker, TableIdentifier, input_lost,
 };
 pub use self::handle::Handle;
+pub use self::reuse::reusing_connections;
 
 /// The connectors that work with an external system.
 const CONNECTORS: &[(ConnectorKind, Registration)] = &[

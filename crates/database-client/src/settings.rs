@@ -26,7 +26,7 @@ const UNSUPPORTED_PROPERTIES: [&str; 7] = [
 ];
 
 /// The settings of connections to one database. The type has no `Debug`, because it contains the password.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ConnectionSettings {
     /// The kind of database.
     pub dialect: Dialect,

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_connector_control::replication::{
-    Evolution, Preparation, SourceTables, discover, must_skip_triggers, prepare_targets, updated_tables,
+    Evolution, Preparation, SourceTables, discover, must_ignore_foreign_keys, must_skip_triggers, prepare_targets,
+    updated_tables,
 };
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS, URL};
@@ -14,6 +15,7 @@ use weir_sql::{FileSchemas, PlanContext, PlanStep};
 use weir_types::connector::MASK;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::ids::JobId;
+use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE};
 use weir_types::update::OutputHistory;
 use weir_types::{Error, Result};
 
@@ -67,8 +69,10 @@ pub(super) async fn prepare(
         // The old version may skip the values of a column that is added before the switch.
         replication.tables.iter_mut().for_each(|table| table.storage = None);
     }
-    if Box::pin(must_skip_triggers((source, target), &replication)).await? {
-        skip_triggers(graph);
+    if Box::pin(must_ignore_foreign_keys(target, &replication)).await? {
+        set_for_targets(graph, &[(TRIGGERS, SKIP_TRIGGERS), (DELIVERY_GUARANTEE, AT_LEAST_ONCE)]);
+    } else if Box::pin(must_skip_triggers((source, target), &replication)).await? {
+        set_for_targets(graph, &[(TRIGGERS, SKIP_TRIGGERS)]);
     }
     replication.store_in(&mut graph.options);
     Ok(preparation.warnings)
@@ -85,11 +89,11 @@ pub(super) async fn prepare_in_time(
         .map_err(|_| Error::unavailable("the target does not respond"))?
 }
 
-fn skip_triggers(graph: &mut JobGraph) {
+fn set_for_targets(graph: &mut JobGraph, options: &[(&str, &str)]) {
     let dead_letters = graph.dead_letter_operators();
     for operator in graph.operators.iter_mut().filter(|operator| !dead_letters.contains(&operator.id)) {
         if let OperatorSpec::Sink(sink) = &mut operator.spec {
-            sink.connector.options.insert(TRIGGERS.to_owned(), SKIP_TRIGGERS.to_owned());
+            sink.connector.options.extend(options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         }
     }
 }

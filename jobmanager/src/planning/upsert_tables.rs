@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use weir_connector_control::of;
+use weir_connector_control::{of, reusing_connections};
 use weir_sql::{KEYLESS_TABLES, UPSERT_TABLES};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, OperatorSpec};
@@ -19,15 +19,18 @@ pub(super) async fn choose(
 ) -> Vec<String> {
     let mut upserts = BTreeSet::new();
     let mut keyless = BTreeSet::new();
-    for operator in &graph.operators {
-        let OperatorSpec::Source(scan) = &operator.spec else { continue };
-        let Some(connector) = of(store, scan.connector.kind).splits else { continue };
-        if connector.needs_upserts(scan).await {
-            upserts.insert(scan.table.as_str());
-        } else if connector.has_deferrable_key(scan).await {
-            keyless.insert(scan.table.as_str());
+    let examine = async {
+        for operator in &graph.operators {
+            let OperatorSpec::Source(scan) = &operator.spec else { continue };
+            let Some(connector) = of(store, scan.connector.kind).splits else { continue };
+            if connector.needs_upserts(scan).await {
+                upserts.insert(scan.table.as_str());
+            } else if connector.has_deferrable_key(scan).await {
+                keyless.insert(scan.table.as_str());
+            }
         }
-    }
+    };
+    reusing_connections(examine).await;
     for (key, tables) in [(UPSERT_TABLES, &upserts), (KEYLESS_TABLES, &keyless)] {
         if !tables.is_empty() {
             let chosen = options.remove(key).or_else(|| weir_sql::assigned_settings(sql).remove(key));

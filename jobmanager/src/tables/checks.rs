@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout, timeout_at};
-use weir_connector_control::of;
+use weir_connector_control::{of, reusing_connections};
+use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
 use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE};
@@ -27,7 +28,8 @@ pub(crate) async fn check_tables(store: &StoreClient, graph: &JobGraph) -> Resul
 pub(crate) async fn check_operators(store: &StoreClient, operators: Vec<&Operator>) -> Result<Vec<String>> {
     let deadline = Instant::now() + CHECK_TIMEOUT;
     let checks: Vec<_> = operators.into_iter().map(|operator| check(store, operator, deadline)).collect();
-    let warnings: Vec<_> = futures::stream::iter(checks).buffered(CONCURRENT_CHECKS).try_collect().await?;
+    let warnings: Vec<_> =
+        reusing_connections(futures::stream::iter(checks).buffered(CONCURRENT_CHECKS).try_collect()).await?;
     Ok(warnings.into_iter().flatten().collect())
 }
 
@@ -56,7 +58,9 @@ pub(crate) async fn couple_related_sinks(store: &StoreClient, graph: &mut JobGra
             });
         let names = related.iter().map(|index| sinks[*index].table.as_str()).collect::<Vec<_>>().join(", ");
         let chosen: Vec<&str> = related.iter().filter_map(|index| tables[*index].text(DELIVERY_GUARANTEE)).collect();
-        if related.is_empty() {
+        // PostgreSQL does not check the foreign keys of a writer that skips triggers.
+        let is_unchecked = related.iter().all(|index| tables[*index].text(TRIGGERS) == Some(SKIP_TRIGGERS));
+        if related.is_empty() || (is_unchecked && chosen.len() == related.len()) {
             continue;
         }
         if !can_commit || chosen.iter().any(|guarantee| *guarantee != EXACTLY_ONCE) {

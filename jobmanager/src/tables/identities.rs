@@ -36,7 +36,10 @@ pub(crate) async fn identify(store: &StoreClient, old: &JobGraph, new: &JobGraph
         }
     }
     let requests: Vec<_> = tables.iter().map(|(_, table, _)| request(store, table)).collect();
-    let responses: Vec<_> = futures::stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect().await;
+    let responses: Vec<_> = weir_connector_control::reusing_connections(
+        futures::stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect(),
+    )
+    .await;
     let mut identities = TableIdentities::default();
     let mut failures = Vec::new();
     for ((name, table, is_new), response) in tables.into_iter().zip(responses) {

@@ -38,6 +38,17 @@ pub(crate) async fn enumerate_except(
     snapshot: Option<&[OperatorSnapshot]>,
     unasked: &BTreeSet<OperatorUid>,
 ) -> Result<(Vec<SourceRecord>, Vec<String>)> {
+    weir_connector_control::reusing_connections(enumerate_each(store, job, graph, names, snapshot, unasked)).await
+}
+
+async fn enumerate_each(
+    store: &StoreClient,
+    job: &JobId,
+    graph: &JobGraph,
+    names: Names<'_>,
+    snapshot: Option<&[OperatorSnapshot]>,
+    unasked: &BTreeSet<OperatorUid>,
+) -> Result<(Vec<SourceRecord>, Vec<String>)> {
     let chains = graph.chain_of_each();
     let mut records = Vec::new();
     let mut all_warnings = Vec::new();

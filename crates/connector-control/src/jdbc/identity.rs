@@ -10,13 +10,13 @@ use weir_types::Result;
 use weir_types::connector::TableIdentity;
 use weir_types::graph::ConnectorSpec;
 
-use super::{Jdbc, connect};
+use super::{Jdbc, connect, release, reusable_session};
 use crate::TableIdentifier;
 
 #[async_trait]
 impl TableIdentifier for Jdbc {
     async fn identify(&self, table: &ConnectorSpec) -> Result<TableIdentity> {
-        let mut session = connect(table).await?;
+        let mut session = reusable_session(table).await?;
         let name = session.describe_declared(table).await?.name;
         let mut identity = table.kind.identity(table);
         if let ([dataset], None) = (identity.0.as_mut_slice(), subquery(table)) {
@@ -49,7 +49,7 @@ impl TableIdentifier for Jdbc {
                 }
             }
         }
-        session.close();
+        release(session);
         Ok(identity)
     }
 

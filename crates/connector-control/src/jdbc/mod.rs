@@ -29,6 +29,7 @@ use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
 use self::target::Target;
+use crate::reuse::Reusable;
 use crate::{Capabilities, DiscoveredSplits, NewSource, Registration, SplitEnumerator, TableChecker, bounds, secrets};
 
 pub(crate) const REGISTRATION: Registration = Registration {
@@ -52,9 +53,19 @@ pub fn split_range(split: &str) -> Option<RangeInclusive<i64>> {
 }
 
 pub(crate) async fn connect(table: &ConnectorSpec) -> Result<Session> {
+    reusable_session(table).await.map(Reusable::into_inner)
+}
+
+async fn reusable_session(table: &ConnectorSpec) -> Result<Reusable<Session>> {
     let table = table.clone();
     let table = crate::blocking(move || bounds::check(&table).and_then(|()| secrets::resolved(&table))).await?;
-    Session::connect(&ConnectionSettings::from_url_options(&table)?).await
+    let settings = ConnectionSettings::from_url_options(&table)?;
+    Reusable::take(&settings, Session::connect(&settings)).await
+}
+
+/// MySQL logs an aborted connection for a session that is dropped without being closed.
+fn release(session: Reusable<Session>) {
+    if session.dialect() == Dialect::Postgres { session.release() } else { session.into_inner().close() }
 }
 
 /// Returns a string that is equal for tables that one connection can serve.
@@ -63,9 +74,13 @@ pub fn login(table: &ConnectorSpec) -> String {
 }
 
 async fn describe(table: &ConnectorSpec) -> Result<TableDescription> {
-    let mut session = connect(table).await?;
+    let mut session = reusable_session(table).await?;
     let description = session.describe_declared(table).await;
-    session.close();
+    if description.is_ok() {
+        release(session)
+    } else {
+        session.into_inner().close()
+    }
     description
 }
 

@@ -90,6 +90,12 @@ impl Target {
             .cloned()
             .collect();
         let count = schema.index_of(COUNT_COLUMN).ok().filter(|_| sink.connector.has(&COUNTS_ROWS));
+        if count.is_some() && sink.connector.kind.output(&sink.connector)?.is_some() {
+            return Err(Error::invalid(format!(
+                "database table {name} has no key, and cannot be written exactly once"
+            ))
+            .with_hint("Give the source table a primary key, or remove the foreign keys of its target."));
+        }
         let conflict = if key.is_empty() || count.is_some() {
             Conflict::Fail
         } else if table.is_view || table.unique_keys.iter().any(is_declared) {

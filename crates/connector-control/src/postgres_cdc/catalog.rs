@@ -11,6 +11,8 @@ use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::{Code, Error, Result};
 
+use crate::reuse::Reusable;
+
 /// Identifies a server's write-ahead log (WAL).
 #[derive(Clone, Debug)]
 pub struct ServerIdentity {
@@ -27,7 +29,9 @@ pub struct ServerIdentity {
 /// # Errors
 /// If the server is unreachable, or the user may not replicate.
 pub async fn identify(settings: &ConnectionSettings) -> Result<ServerIdentity> {
-    let row = replication::connect(settings).await?.query_row("IDENTIFY_SYSTEM").await?;
+    let mut connection = Reusable::take(settings, replication::connect(settings)).await?;
+    let row = connection.query_row("IDENTIFY_SYSTEM").await?;
+    connection.release();
     let [system_id, timeline, lsn, ..] = row.as_slice() else { return Err(malformed()) };
     let timeline = timeline.parse().map_err(|_| malformed())?;
     Ok(ServerIdentity { system_id: system_id.clone(), timeline, flushed_lsn: parse_lsn(lsn)? })

@@ -21,6 +21,7 @@ impl TableIdentifier for PostgresCdc {
                 dataset.id = Some(format!("{server}/{}", dataset.name));
             }
         }
+        client.release();
         Ok(identity)
     }
 }

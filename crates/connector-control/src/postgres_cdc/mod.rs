@@ -13,6 +13,7 @@ use weir_database_client::{ConnectionSettings, Dialect, postgres};
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
+use crate::reuse::Reusable;
 use crate::{Capabilities, Registration, bounds, secrets};
 
 pub(crate) const REGISTRATION: Registration = Registration {
@@ -30,8 +31,9 @@ pub(crate) const REGISTRATION: Registration = Registration {
 struct PostgresCdc;
 
 /// Connects to the database of a table whose secrets have not been resolved yet.
-async fn connect(table: &ConnectorSpec) -> Result<postgres::Connection> {
-    postgres::connect(&settings(table)?).await
+async fn connect(table: &ConnectorSpec) -> Result<Reusable<postgres::Connection>> {
+    let settings = settings(table)?;
+    Reusable::take(&settings, postgres::connect(&settings)).await
 }
 
 fn settings(table: &ConnectorSpec) -> Result<ConnectionSettings> {

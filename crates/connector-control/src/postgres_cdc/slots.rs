@@ -70,7 +70,7 @@ impl SlotManager for PostgresCdc {
 async fn connect_with_timeout(table: &ConnectorSpec) -> Result<Connection> {
     let client = connect(table).await?;
     client.batch_execute(SET_TIMEOUT).await.map_err(postgres::error)?;
-    Ok(client)
+    Ok(client.into_inner())
 }
 
 /// Reads the status of a table's slot.

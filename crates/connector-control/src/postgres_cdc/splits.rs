@@ -39,7 +39,12 @@ impl SplitEnumerator for PostgresCdc {
         let statement_timeout = settings(table)?.connect_timeout.min(Duration::from_secs(3600));
         let client = connect(table).await?;
         let prepared = tokio::time::timeout(statement_timeout * 3, prepare(&client, source, statement_timeout)).await;
-        prepared.map_err(|_| Error::unavailable("PostgreSQL does not respond"))?
+        let splits = prepared.map_err(|_| Error::unavailable("PostgreSQL does not respond"))??;
+        // The session can have a temporary slot in this mode.
+        if StartupMode::of(table) != StartupMode::Latest {
+            client.release();
+        }
+        Ok(splits)
     }
 
     async fn needs_upserts(&self, scan: &SourceSpec) -> bool {
@@ -62,6 +67,7 @@ async fn has_deferrable_key(scan: &SourceSpec) -> Result<bool> {
             return Ok(true);
         }
     }
+    client.release();
     Ok(false)
 }
 
@@ -84,6 +90,7 @@ async fn needs_upserts(scan: &SourceSpec) -> Result<bool> {
         check_replica_identity(&client, &upserts, &relation).await?;
         lacks_old_rows |= check_replica_identity(&client, table, &relation).await.is_err();
     }
+    client.release();
     Ok(lacks_old_rows)
 }
 

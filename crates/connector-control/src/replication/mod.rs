@@ -20,4 +20,4 @@ pub use evolution::{Constraints, Evolution, evolve, updated_tables};
 pub use obstacles::{Obstacles, all_problems};
 pub use source::unpublish_unused;
 pub use targets::{Preparation, check_not_prefilled, drop_retired, must_prune, prepare_targets, unfit_targets};
-pub use triggers::must_skip_triggers;
+pub use triggers::{must_ignore_foreign_keys, must_skip_triggers};

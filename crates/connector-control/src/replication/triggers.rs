@@ -1,9 +1,9 @@
 //! Detects the triggers that a PostgreSQL target has inherited from its source, as through `pg_dump --schema-only`. They have
 //! fired in the source already, so they would change or repeat its rows.
 
-use weir_connector_kinds::jdbc::TRIGGERS;
+use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS};
 use weir_connector_kinds::replication::{Replication, TargetKind, source_dialect};
-use weir_database_client::{Dialect, Session};
+use weir_database_client::{Dialect, Session, foreign_keys};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
@@ -41,6 +41,35 @@ pub async fn must_skip_triggers(
         }
         permitted => permitted.map(|()| true),
     }
+}
+
+/// Returns whether the job must write at least once and as a replica, whose foreign keys PostgreSQL does not check. Targets
+/// that reference each other are otherwise committed together, which a table without a key cannot take part in.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if that is necessary but impossible, or the error of the target.
+pub async fn must_ignore_foreign_keys(target: &ConnectorSpec, plan: &Replication) -> Result<bool> {
+    if plan.tables.iter().all(|table| !table.key.is_empty()) {
+        return Ok(false);
+    }
+    let mut session = crate::jdbc::connect(target).await?;
+    for table in plan.tables.iter().filter(|table| table.key.is_empty()) {
+        let name = session.dialect().parse_table(&plan.target_of(table)?)?;
+        let name = session.describe(&name).await?.name;
+        if foreign_keys(&mut session, &name).await?.is_empty() {
+            continue;
+        }
+        let can_skip = session.dialect() == Dialect::Postgres
+            && target.text(TRIGGERS).is_none_or(|choice| choice == SKIP_TRIGGERS)
+            && session.execute("SET LOCAL session_replication_role = replica").await.is_ok();
+        let error = Error::new(Code::FailedPrecondition, format!("the target {name} has a foreign key, but no key"));
+        return can_skip.then_some(true).ok_or(error.with_hint(format!(
+            "Drop its foreign keys while it is replicated. In PostgreSQL, you can instead GRANT SET ON PARAMETER \
+             session_replication_role to the target's user, and omit '{TRIGGERS}'."
+        )));
+    }
+    session.close();
+    Ok(false)
 }
 
 /// Returns a trigger that a table and its target both have, and the qualified name of that table.

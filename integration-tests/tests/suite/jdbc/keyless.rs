@@ -113,6 +113,21 @@ fn values_that_the_database_cannot_compare_exactly_stay_distinct() {
 }
 
 #[test]
+fn a_join_table_keeps_the_foreign_keys_of_a_dumped_schema() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let schema = "CREATE SCHEMA #; CREATE TABLE #.tags (id INT PRIMARY KEY);
+        CREATE TABLE #.pairs (tag INT REFERENCES #.tags ON DELETE CASCADE); ALTER TABLE #.pairs REPLICA IDENTITY FULL;";
+    site.server.sql(&["shop", "copy"].map(|name| schema.replace('#', name)).concat());
+    site.server.sql("INSERT INTO shop.tags VALUES (1), (2); INSERT INTO shop.pairs VALUES (1), (1), (2), (NULL)");
+    let job = &submit(&site.cluster, &statement(site, "", &copy_in(&site.server)), &[]);
+    let both = "SELECT * FROM #.tags ORDER BY id; SELECT * FROM #.pairs ORDER BY tag";
+    await_equal(site, job, both);
+    site.server
+        .sql("DELETE FROM shop.tags WHERE id = 2; INSERT INTO shop.tags VALUES (3); INSERT INTO shop.pairs VALUES (3)");
+    await_equal(site, job, both);
+}
+
+#[test]
 fn a_unique_index_is_the_key_of_a_mariadb_table() {
     let Some(site) = &Site::start(Product::MariaDb) else { return };
     site.server.sql(
