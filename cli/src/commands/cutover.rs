@@ -32,6 +32,7 @@ fn step_text(step: &pb::CutoverStep) -> String {
     if step.outcome != "copied" {
         text.extend(step.statements.iter().map(|statement| format!("  {statement};\n")));
     }
+    text.extend(step.warnings.iter().map(|warning| format!("  warning: {warning}\n")));
     if let Some(error) = step.error.clone().map(Error::from) {
         text.extend(
             [Some(error.message), error.detail, error.hint].into_iter().flatten().map(|it| format!("  {it}\n")),

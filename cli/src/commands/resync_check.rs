@@ -105,7 +105,12 @@ pub(super) async fn run(global: &Global, job: String, namespace: Option<String>,
         return Err(Error::new(Code::Unsupported, format!("job {} has no target that can be checked", checker.job)));
     }
     match reports.iter().map(TargetReport::differences).sum::<usize>() {
-        0 => Ok(()),
+        // The job may lack tables, which then have no report.
+        0 => summary.out_of_sync.filter(|_| tables.is_empty()).map_or(Ok(()), |cause| {
+            let cause = Error::from(cause);
+            let message = format!("the job is out of sync: {}", cause.message);
+            Err(Error { code: Code::FailedPrecondition, message, ..cause })
+        }),
         rows => Err(Error::new(
             Code::FailedPrecondition,
             format!(

@@ -24,6 +24,8 @@ views! {
         statements: Vec<String> = step.statements.clone(),
         /// The reason why the object was skipped or has failed.
         error: Option<ErrorInfo> = optional(&step.error),
+        /// The ways in which the copy behaves differently.
+        warnings: Vec<String> = step.warnings.clone(),
     }
 
     /// The latest log events of a job.

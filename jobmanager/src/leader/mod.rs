@@ -183,11 +183,11 @@ impl Leader {
                 sample_due = self.cx.clock().now().plus(SAMPLE_INTERVAL_MS);
                 self.samples.sample_jobs(&self.cx);
                 self.samples.autoscalers.request_rescales(&mut self.cx);
-                self.resyncs.resync_jobs(&mut self.cx);
             }
             if health_due <= self.cx.clock().now() {
                 health_due = self.cx.clock().now().plus(health::PUBLISH_INTERVAL_MS);
                 health::publish_health(&self.cx, self.samples.autoscalers.gauges(&self.cx, &self.sessions));
+                self.resyncs.resync_jobs(&mut self.cx);
             }
         }
         tracing::info!("no longer leading");

@@ -147,6 +147,32 @@ impl NewScript {
 }
 
 impl Planner {
+    /// Returns a planner that sees the materialized tables of `scripts` instead of those that their jobs have now. The
+    /// scripts are planned with the caller's rights.
+    pub(crate) async fn after(
+        &self,
+        scripts: &[pb::EarlierScript],
+        owner: &str,
+        namespace: &str,
+        reach: &AccessScope,
+    ) -> Result<Self> {
+        let mut planner = self.clone();
+        for pb::EarlierScript { name, sql, options } in scripts.iter().cloned() {
+            let earlier = pb::SubmitRequest {
+                name: Some(name.clone()),
+                sql,
+                options,
+                owner: owner.to_owned(),
+                namespace: namespace.to_owned(),
+                ..Default::default()
+            };
+            let graph =
+                if earlier.sql.is_empty() { None } else { Box::pin(planner.plan(&earlier, reach)).await?.graph };
+            planner.assumed_tables.assume(name, graph.as_ref());
+        }
+        Ok(planner)
+    }
+
     /// Plans an update, and returns it with the warnings for the user.
     pub(crate) async fn plan_update(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
         let UpdateOrder { request, job, scope, .. } = &order;

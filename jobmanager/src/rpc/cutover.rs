@@ -20,14 +20,20 @@ pub(super) async fn run(node: &Node<Machine>, caller: &Caller, request: pb::CutO
         Error::new(Code::FailedPrecondition, format!("job {id} does not replicate a database"))
             .with_hint("A cutover needs a job of REPLICATE DATABASE.")
     })?;
-    let step = |CutoverStep { object, statements, error }| {
+    let step = |CutoverStep { object, statements, error, warnings }| {
         let outcome = match &error {
             Some(error) if error.code == Code::Unsupported && statements.is_empty() => "skipped",
             Some(_) => "failed",
             None if request.plan_only => "planned",
             None => "copied",
         };
-        pb::CutoverStep { object, outcome: outcome.to_owned(), statements, error: error.as_ref().map(Into::into) }
+        pb::CutoverStep {
+            object,
+            outcome: outcome.to_owned(),
+            statements,
+            warnings,
+            error: error.as_ref().map(Into::into),
+        }
     };
     let steps = Box::pin(cut_over(endpoints(&graph)?, &plan, request.plan_only)).await?;
     Ok(pb::Cutover { job_id: id, steps: steps.into_iter().map(step).collect() })

@@ -68,7 +68,7 @@ class JobUpdate(_Resource):
 
 @dataclass(frozen=True)
 class Cutover(_Resource):
-    """The result of a cutover. Each step has the members `object`, `outcome`, `statements` and `error`."""
+    """A cutover, whose steps have the members `object`, `outcome`, `statements`, `error` and `warnings`."""
 
     job_id: str
     steps: list[JsonObject]

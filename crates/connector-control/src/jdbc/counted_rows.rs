@@ -34,7 +34,8 @@ pub fn condition(column: &ColumnDescription, constant: &str) -> String {
     let equal = indexed.zip(postgres_index_value(column, &value)).map(|(left, right)| format!("{left} = {right}"));
     let has_one_form =
         matches!(column.value_type, ValueType::Boolean | ValueType::Integer(_)) || column.value_type.has_date();
-    let identical = (!has_one_form).then(|| format!("{name}::text COLLATE \"C\" = {value}::text"));
+    // The cast of a single value would remove the padding of a `bpchar`.
+    let identical = (!has_one_form).then(|| format!("ROW({name})::text = ROW({value})::text"));
     equal.into_iter().chain(identical).collect::<Vec<_>>().join(" AND ")
 }
 

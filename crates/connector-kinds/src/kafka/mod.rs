@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use weir_types::changelog::Takes;
-use weir_types::connector::settings::{Setting, SettingName};
+use weir_types::connector::settings::{EVERY_CHANGE, Setting, SettingName};
 use weir_types::connector::{
     Connector, ConnectorKind, DEBEZIUM_JSON, Dataset, Declared, Descriptor, KEY_FIELDS, LegacyOptions, OptionEffect,
     OptionSpec, Refusal, Replay, TableIdentity,
@@ -188,6 +188,9 @@ impl Connector for Kafka {
         positions::start(table.connector)?;
         positions::end(table.connector)?;
         check_keys(table)?;
+        if table.connector.boolean(DEBEZIUM_EVENTS, false) == Ok(true) {
+            table.connector.set(&EVERY_CHANGE, &());
+        }
         check_sink(table.connector)
     }
 

@@ -42,17 +42,16 @@ impl Event {
 impl DebeziumEvents {
     /// `keys` has the key of each change. As in Debezium, an update of a key is a delete and a create.
     pub(super) fn new(ops: Option<&[u8]>, keys: &[Option<Vec<u8>>]) -> Self {
-        let is_retraction = |row: u32| {
-            ops.is_some_and(|ops| [RowOp::UpdateBefore as u8, RowOp::Delete as u8].contains(&ops[row as usize]))
-        };
+        let is = |row: u32, op: RowOp| ops.is_some_and(|ops| ops[row as usize] == op as u8);
         let mut events = Vec::with_capacity(keys.len());
         let mut rows = (0..keys.len() as u32).peekable();
         while let Some(row) = rows.next() {
-            if !is_retraction(row) {
+            if !is(row, RowOp::UpdateBefore) && !is(row, RowOp::Delete) {
                 events.push(Event::Create(row));
                 continue;
             }
-            match rows.next_if(|next| !is_retraction(*next) && keys[*next as usize] == keys[row as usize]) {
+            let ends_update = |next: &u32| is(*next, RowOp::UpdateAfter) && keys[*next as usize] == keys[row as usize];
+            match rows.next_if(|next| is(row, RowOp::UpdateBefore) && ends_update(next)) {
                 Some(after) => events.push(Event::Update { before: row, after }),
                 None => events.extend([Event::Delete(row), Event::Tombstone(row)]),
             }

@@ -41,6 +41,10 @@ const CHANGED_BYTES_MAX: usize = 64 << 20;
 /// How long to wait for logged transactions to become visible, for example while they wait for a replica.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// One connection can queue behind an `ALTER TABLE` that waits for another, whose rows are not read before its own. The server
+/// cannot detect that deadlock, and all other users of the table wait too.
+const LIMIT_LOCK_WAITS: &str = "SET lock_wait_timeout = 2";
+
 /// The last image of a row that changed between `low` and `high`.
 struct ChangedRow {
     row: Row,
@@ -65,6 +69,7 @@ impl TableSnapshot {
     pub(super) async fn take(settings: &ConnectionSettings, capture: Arc<Capture>) -> Result<Self> {
         let options = &capture.table.spec.connector;
         let mut control = Connection::open(settings).await?;
+        control.query(LIMIT_LOCK_WAITS).await?;
         let names = table::list(&mut control, &capture.filter).await?;
         let mut tables = Vec::new();
         for name in &names {
@@ -77,6 +82,7 @@ impl TableSnapshot {
             let mut reader = Connection::open(settings).await?;
             reader.check_log_id(&capture.table.position)?;
             reader.query("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+            reader.query(LIMIT_LOCK_WAITS).await?;
             readers.push(reader);
         }
         let orders = ColumnOrders::of(tables.iter().map(Arc::as_ref));
@@ -247,7 +253,11 @@ fn select(table: &TableSchema, columns: &[String], conditions: &[String]) -> Str
 
 fn read_error(error: mysql_async::Error) -> Error {
     const TABLE_DEFINITION_CHANGED: u16 = 1412;
+    const LOCK_WAIT_TIMEOUT: u16 = 1205;
     match error {
+        mysql_async::Error::Server(error) if error.code == LOCK_WAIT_TIMEOUT => {
+            Error::unavailable("the initial snapshot was interrupted for a statement that locks its table")
+        }
         mysql_async::Error::Server(error) if error.code == TABLE_DEFINITION_CHANGED => {
             Error::unavailable("a table was rebuilt during its initial snapshot")
         }

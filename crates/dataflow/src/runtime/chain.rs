@@ -19,6 +19,7 @@ mod injection;
 mod postponed;
 mod refreshes;
 mod rejections;
+mod single_changes;
 mod snapshot;
 mod time_order;
 mod visit;
@@ -131,6 +132,8 @@ pub struct Node {
     /// The tick for which `time_order` may hold results.
     unfinished_tick: Option<Tick>,
     accepts_refreshes: bool,
+    /// The key of which the operator may receive only one change in each batch.
+    separated_key: Option<Vec<usize>>,
 }
 
 impl Node {
@@ -145,6 +148,7 @@ impl Node {
             links: Vec::new(),
             has_more: false,
             waiting: VecDeque::new(),
+            separated_key: None,
             passed: Watermark::MIN,
             watermark: Watermark::MIN,
             account,
@@ -217,9 +221,7 @@ impl Node {
             return self.account_state();
         }
         if let Some(operator) = self.stage.operator()
-            && let Some(parts) = operator
-                .portion(&rows.batch)
-                .and_then(|portion| portion.cut(&rows.batch))
+            && let Some(parts) = single_changes::cut(operator, self.separated_key.as_deref(), &rows.batch)
                 .map_err(|error| named(&self.name, error))?
         {
             let Arrival { input, passed, .. } = rows;

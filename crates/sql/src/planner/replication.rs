@@ -224,7 +224,7 @@ impl Planner<'_> {
             rows = upsert::latest_changes(&scan, rows)?;
         }
         for filter in plan.discovery.filters_of(table) {
-            rows = row_filters::apply(filter, rows, self.time_zone(), at)?;
+            rows = row_filters::apply(filter, (table, rows), self.time_zone(), at)?;
         }
         if table.key.is_empty() {
             rows = counted(rows, sink.columns.clone());

@@ -28,6 +28,8 @@ pub const SESSION_TIME_ZONE: Setting<String> = Setting::text(SettingName::TimeZo
 pub const OVERWRITE: Setting<()> = Setting::flag(SettingName::Overwrite);
 /// Set while a source reads input again for an update. It then has no rate limit, and all of its input must still exist.
 pub const REPLAY: Setting<()> = Setting::flag(SettingName::Replay);
+/// Set if a sink must receive each change of an upsert table, instead of the net change of a batch.
+pub const EVERY_CHANGE: Setting<()> = Setting::flag(SettingName::EveryChange);
 pub(super) const HALTED: Setting<()> = Setting::flag(SettingName::Halted);
 pub(super) const RETRACTS_BY_KEY: Setting<()> = Setting::flag(SettingName::RetractsByKey);
 
@@ -59,6 +61,7 @@ pub enum SettingName {
     MaterializedKey,
     CountsRows,
     EventSource,
+    EveryChange,
 }
 
 /// The reason why a table has a setting, from which follows whether a change of it matters.
@@ -75,7 +78,7 @@ pub enum SettingPurpose {
 }
 
 /// The stored key and the purpose of every setting.
-const SETTINGS: [(SettingName, &str, SettingPurpose); 24] = [
+const SETTINGS: [(SettingName, &str, SettingPurpose); 25] = [
     (SettingName::Hosts, "$hosts", SettingPurpose::Restriction),
     (SettingName::Roots, "$roots", SettingPurpose::Restriction),
     (SettingName::CloudIdentity, "$identity", SettingPurpose::Restriction),
@@ -100,6 +103,7 @@ const SETTINGS: [(SettingName, &str, SettingPurpose); 24] = [
     (SettingName::MaterializedKey, "$materialized-key", SettingPurpose::Rows),
     (SettingName::CountsRows, "$counts-rows", SettingPurpose::Rows),
     (SettingName::EventSource, "$event-source", SettingPurpose::Operation),
+    (SettingName::EveryChange, "$every-change", SettingPurpose::Operation),
 ];
 
 impl SettingName {
@@ -213,6 +217,6 @@ mod tests {
     #[test]
     fn every_name_has_its_own_row() {
         assert!(SETTINGS.iter().enumerate().all(|(index, (name, ..))| *name as usize == index));
-        assert_eq!(SettingName::EventSource as usize + 1, SETTINGS.len());
+        assert_eq!(SettingName::EveryChange as usize + 1, SETTINGS.len());
     }
 }

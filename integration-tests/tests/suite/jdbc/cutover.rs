@@ -11,7 +11,8 @@ use crate::support::submit;
 
 const POSTGRES_SHOP: &str = r#"
     CREATE SCHEMA shop; CREATE SEQUENCE shop.invoices START 70; SELECT nextval('shop.invoices');
-    CREATE TABLE shop.users (id SERIAL PRIMARY KEY, email VARCHAR(40) CONSTRAINT "One address" UNIQUE, bio TEXT);
+    CREATE TABLE shop.users (id SERIAL PRIMARY KEY, email VARCHAR(256) CONSTRAINT "One address" UNIQUE, bio TEXT,
+        loud TEXT GENERATED ALWAYS AS (upper(email)) STORED);
     CREATE TABLE shop.orders (id BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, owner INT);
     CREATE INDEX by_owner ON shop.orders (owner); CREATE INDEX by_bio ON shop.users (bio);
     CREATE INDEX lowered ON shop.users (lower(email)) WHERE bio IS NULL;"#;
@@ -40,9 +41,13 @@ fn an_application_moves_to_its_target(from: Product, to: Product) {
         let steps = reply["steps"].as_array().expect("steps").iter().filter(|step| step["outcome"] == outcome);
         steps.map(|step| step["object"].clone()).collect::<Vec<Value>>()
     };
+    target.sql("DELETE FROM orders");
+    let rejection = site.cluster.weir(&["cutover", job]).stderr;
+    assert!(rejection.contains("lack rows: shop.orders"), "{rejection}");
+    target.sql("INSERT INTO orders VALUES (1, 1)");
     let is_native = (from, to) == (Product::Postgres, Product::Postgres);
     let planned = objects(&["--plan"], "planned");
-    assert_eq!(planned.len(), if is_native { 7 } else { 5 }, "{planned:?}");
+    assert_eq!(planned.len(), if is_native { 8 } else { 5 }, "{planned:?}");
     assert_eq!(objects(&[], "copied"), planned);
     assert_eq!(objects(&["--plan"], "planned"), Vec::<Value>::new());
     assert_eq!(objects(&[], "skipped").contains(&"index lowered of table shop.users".into()), !is_native);
@@ -60,6 +65,13 @@ fn an_application_moves_to_its_target(from: Product, to: Product) {
     if is_native {
         target.sql(r#"INSERT INTO users (email) VALUES ('a') ON CONFLICT ON CONSTRAINT "One address" DO NOTHING"#);
         assert_eq!(target.sql("SELECT nextval('invoices')"), ["71"]);
+        assert_eq!(
+            target
+                .sql("SELECT MAX(loud), pg_get_serial_sequence('users', 'id') IS NOT NULL FROM users")
+                .concat()
+                .replace('\t', "|"),
+            "C|t"
+        );
     }
 }
 

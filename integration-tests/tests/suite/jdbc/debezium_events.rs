@@ -54,11 +54,14 @@ fn a_change_is_one_keyed_event(product: Product) {
     };
     let mut expected = vec![event(1, "c", Value::Null, row(1, 10))];
     becomes(expected.clone(), records);
-    site.server.sql("UPDATE shop.t SET v = 11");
-    expected.push(event(1, "u", row(1, 10), row(1, 11)));
-    becomes(expected.clone(), records);
-    site.server.sql("DELETE FROM shop.t");
-    expected.push(event(1, "d", row(1, 11), Value::Null));
+    // The changes of one transaction arrive in one batch, and must not be merged.
+    site.server.sql(&format!(
+        "BEGIN; {} DELETE FROM shop.t; INSERT INTO shop.t VALUES (1, 7); DELETE FROM shop.t; COMMIT",
+        "UPDATE shop.t SET v = v + 1;".repeat(20)
+    ));
+    expected.extend((10..30).map(|v| event(1, "u", row(1, v), row(1, v + 1))));
+    expected.push(event(1, "d", row(1, 30), Value::Null));
+    expected.extend([event(1, "c", Value::Null, row(1, 7)), event(1, "d", row(1, 7), Value::Null)]);
     becomes(expected, records);
     // Only this connector shows the tombstone, by deleting the key.
     let latest = format!(

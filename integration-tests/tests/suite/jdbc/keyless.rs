@@ -89,9 +89,9 @@ fn values_that_the_database_cannot_compare_exactly_stay_distinct() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
     site.server.sql(
         r#"CREATE SCHEMA shop; CREATE TABLE shop.t (n NUMERIC, f FLOAT, j JSON, p POINT, a INT[], b BYTEA, c CHAR(3),
-               i INTERVAL, ts TIMESTAMPTZ, ok BOOLEAN, u UUID);
+               i INTERVAL, ts TIMESTAMPTZ, ok BOOLEAN, u UUID, padded BPCHAR);
            INSERT INTO shop.t (n) VALUES (1.0), (1.00), ('NaN'); INSERT INTO shop.t (f) VALUES (0.1), ('NaN'), ('Infinity');
-           INSERT INTO shop.t (i) VALUES ('1 day'), ('24 hours');
+           INSERT INTO shop.t (i) VALUES ('1 day'), ('24 hours'); INSERT INTO shop.t (padded) VALUES ('a'), ('a ');
            INSERT INTO shop.t (j, p, a, b, c, ts, ok, u) SELECT j::json, '(1,2)', '{1,NULL}', '\x00', 'it''', 'infinity', true,
                md5(j)::uuid FROM unnest(ARRAY['{"a":1}', '{"a": 1}', '{"a": 1}']) j"#,
     );
@@ -103,7 +103,7 @@ fn values_that_the_database_cannot_compare_exactly_stay_distinct() {
     let all = r#"SELECT t::text FROM #.t t ORDER BY t::text COLLATE "C""#;
     await_equal(site, job, all);
     site.server.sql(
-        r#"DELETE FROM shop.t WHERE n::text = '1.0' OR i::text = '1 day' OR f = 'NaN' OR j::text = '{"a":1}';
+        r#"DELETE FROM shop.t WHERE n::text = '1.0' OR i::text = '1 day' OR f = 'NaN' OR concat(padded) = 'a' OR j::text = '{"a":1}';
            UPDATE shop.t SET c = 'x' WHERE f = 0.1 OR n = 'NaN'"#,
     );
     await_equal(site, job, all);

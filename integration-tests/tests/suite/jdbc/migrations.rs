@@ -114,3 +114,17 @@ fn a_column_keeps_a_user_defined_type_that_the_target_has() {
     site.server.sql("ALTER TABLE shop.t ALTER size TYPE TEXT; INSERT INTO shop.t VALUES (4, 'xl')");
     follows();
 }
+
+#[test]
+fn a_migration_during_the_first_copy_of_a_mariadb_table_is_not_blocked() {
+    let Some(site) = &Site::start(Product::MariaDb) else { return };
+    site.server.sql(
+        "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY, v TEXT);
+         INSERT INTO shop.t SELECT seq, REPEAT('x', 100) FROM seq_1_to_40000",
+    );
+    let script = statement(site, ", 'scan.incremental.snapshot.chunk.size' = '4000'", &copy_in(&site.server));
+    let job = &submit(&site.cluster, &script, &[]);
+    becomes(false, || site.server.sql("SELECT id FROM copy.t LIMIT 1").is_empty());
+    site.server.sql("SET lock_wait_timeout = 60; ALTER TABLE shop.t ADD z INT");
+    await_equal(site, job, "SELECT COUNT(*), COUNT(z) FROM #.t");
+}

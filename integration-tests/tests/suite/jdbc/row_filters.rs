@@ -61,6 +61,17 @@ fn rows_enter_and_leave_a_filtered_mariadb_target() {
 }
 
 #[test]
+fn padded_strings_and_numbers_without_a_precision_compare_as_in_postgres() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    site.server.sql(
+        "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY, region CHAR(3), price NUMERIC);
+         INSERT INTO shop.t VALUES (1, 'EU', 100.5), (2, 'EU', 100), (3, 'US', 200), (4, 'EU', 1000.250)",
+    );
+    let condition = "region = 'EU' AND price > 100";
+    await_filtered(site, &submit(&site.cluster, &script(site, "t", condition), &[]), "t", condition);
+}
+
+#[test]
 fn a_table_whose_filter_no_longer_applies_is_parked() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
     create_shop(site);

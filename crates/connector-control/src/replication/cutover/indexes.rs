@@ -1,13 +1,15 @@
 //! Copies indexes and unique constraints. Between different kinds of databases, only indexes of plain columns have a meaning.
 
-use weir_database_client::{Dialect, Session, TableName, ValueType};
+use weir_database_client::{ColumnDescription, Dialect, Session, TableName, ValueType};
 use weir_types::Result;
 use weir_types::ids::truncated;
 
 use super::{Cutover, TablePair, malformed_catalog, unsupported};
 
-/// The characters by which MySQL indexes a long string that need not be unique. Four such columns fit into a key.
-const PREFIX_LENGTH: u64 = 191;
+/// The length of a key of InnoDB, in characters of four bytes.
+const KEY_CHARACTERS_MAX: u64 = 768;
+/// The part of that length which suffices for a value that is not a string.
+const VALUE_CHARACTERS: u64 = 8;
 const NAME_BYTES_MAX: usize = 63;
 
 const POSTGRES_INDEXES: &str = "
@@ -48,9 +50,13 @@ impl Index {
         has_same_parts && self.is_unique == other.is_unique
     }
 
-    /// Returns the statements that give the target of `pair` this index.
-    fn statements(&self, pair: &TablePair<'_>, dialect: Dialect) -> Result<Vec<String>> {
-        if let Some((column, _)) = self.columns.iter().find(|(name, _)| pair.table.column(name).is_none()) {
+    /// Returns the statements that give the target of `pair` this index, and adds the ways in which it differs to `warnings`.
+    fn statements(&self, pair: &TablePair<'_>, dialect: Dialect, warnings: &mut Vec<String>) -> Result<Vec<String>> {
+        let is_native = self.definition.is_some() && dialect == Dialect::Postgres;
+        let is_copied = |name: &str| {
+            pair.table.column(name).is_some() || (is_native && pair.source.column(name).is_ok_and(|it| it.is_generated))
+        };
+        if let Some((column, _)) = self.columns.iter().find(|(name, _)| !is_copied(name)) {
             return Err(unsupported(format!("column {column} is not replicated")));
         }
         let table = dialect.quote_table(&pair.target.name);
@@ -68,25 +74,68 @@ impl Index {
             // MySQL's names are only unique within a table.
             name = truncated(&format!("{}_{name}", pair.target.name.name), NAME_BYTES_MAX).to_owned();
         }
-        let mut parts = Vec::new();
-        for (column, prefix) in &self.columns {
-            let found = pair.target.column(column)?;
-            let is_long = matches!(found.value_type, ValueType::Text | ValueType::Bytes) && found.length().is_none();
-            let prefix = prefix.or((is_long && !self.is_unique).then_some(PREFIX_LENGTH));
-            let prefix = prefix.filter(|_| dialect == Dialect::MySql).map(|length| format!("({length})"));
-            parts.push(dialect.quote(&found.name) + &prefix.unwrap_or_default());
+        let parts = self.plain_parts(pair, warnings)?.join(", ");
+        if self.definition.as_ref().is_some_and(|definition| definition.ends_with("NULLS NOT DISTINCT")) {
+            warnings.push("the target accepts several rows with NULL".to_owned());
         }
-        Ok(vec![format!("{create} {} ON {table} ({})", dialect.quote(&name), parts.join(", "))])
+        if !self.is_unique {
+            warnings.clear();
+        }
+        Ok(vec![format!("{create} {} ON {table} ({parts})", dialect.quote(&name))])
     }
+
+    fn plain_parts(&self, pair: &TablePair<'_>, warnings: &mut Vec<String>) -> Result<Vec<String>> {
+        let mut columns = Vec::new();
+        for (name, prefix) in &self.columns {
+            let [source, target] = [pair.source.column(name)?, pair.target.column(name)?];
+            let length = if is_string(target) { prefix.or(source.length()) } else { Some(VALUE_CHARACTERS) };
+            columns.push((source, target, *prefix, length.unwrap_or(KEY_CHARACTERS_MAX)));
+        }
+        // The longest strings are shortened until the key fits.
+        let fits =
+            |limit: &u64| columns.iter().map(|(.., length)| length.min(limit)).sum::<u64>() <= KEY_CHARACTERS_MAX;
+        let limit = (1..=KEY_CHARACTERS_MAX).rev().find(fits).unwrap_or(1);
+        let mut parts = Vec::new();
+        for (source, target, prefix, length) in columns {
+            let name = &target.name;
+            let quoted = target.dialect.quote(name);
+            if ignores_case(source) && !ignores_case(target) {
+                warnings.push(format!("the target accepts values of column {name} that differ only in letter case"));
+            }
+            let length = length.min(limit);
+            if target.dialect == Dialect::Postgres {
+                parts.push(quoted);
+                warnings.extend(prefix.map(|_| format!("the target compares column {name} as a whole")));
+            } else if is_string(target) && target.length().is_none_or(|whole| length < whole) {
+                parts.push(format!("{quoted}({length})"));
+                let is_shortened = prefix.or(source.length()).is_none_or(|compared| length < compared);
+                warnings
+                    .extend(is_shortened.then(|| format!("the target compares only {length} characters of {name}")));
+            } else {
+                parts.push(quoted);
+            }
+        }
+        Ok(parts)
+    }
+}
+
+fn is_string(column: &ColumnDescription) -> bool {
+    matches!(column.value_type, ValueType::Text | ValueType::Bytes)
+}
+
+fn ignores_case(column: &ColumnDescription) -> bool {
+    column.type_name == "citext" || column.collation.as_ref().is_some_and(|name| name.ends_with("_ci"))
 }
 
 impl Cutover<'_> {
     pub(super) async fn copy_indexes(&mut self, pair: &TablePair<'_>) -> Result<()> {
         let existing = list(&mut self.target, &pair.target.name).await?;
-        for index in list(&mut self.source, &pair.source_name()).await? {
+        for index in list(&mut self.source, &pair.source.name).await? {
             if !existing.iter().any(|other| index.is_equivalent(other)) {
                 let object = format!("index {} of table {}", index.name, pair.table.qualified_name());
-                self.run(object, index.statements(pair, self.target.dialect())).await?;
+                let mut warnings = Vec::new();
+                let statements = index.statements(pair, self.target.dialect(), &mut warnings);
+                self.run(object, statements, warnings).await?;
             }
         }
         Ok(())

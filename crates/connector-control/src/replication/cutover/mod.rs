@@ -2,17 +2,19 @@
 //!
 //! Every step starts from the target as it is, so a cutover can be repeated. Nothing is dropped, and no sequence goes back.
 
+mod generated_columns;
 mod indexes;
 mod sequences;
 
 use std::time::Duration;
 
 use weir_connector_kinds::replication::{ReplicatedTable, Replication, TargetKind};
-use weir_database_client::{Session, TableDescription, TableName};
+use weir_database_client::{Dialect, Session, TableDescription, TableName};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use super::discovery;
+use super::evolution::{Constraints, evolve};
 
 /// A long query in the target must not make all others queue behind a statement.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,18 +28,15 @@ pub struct CutoverStep {
     pub statements: Vec<String>,
     /// The reason why the object is not copied. It is `UNSUPPORTED` if the target cannot have it.
     pub error: Option<Error>,
+    /// The ways in which the copy behaves differently.
+    pub warnings: Vec<String>,
 }
 
 /// A table of the source, with its target as it is now.
 struct TablePair<'a> {
     table: &'a ReplicatedTable,
+    source: TableDescription,
     target: TableDescription,
-}
-
-impl TablePair<'_> {
-    fn source_name(&self) -> TableName {
-        TableName::new(&self.table.schema, &self.table.name)
-    }
 }
 
 struct Cutover<'a> {
@@ -52,7 +51,7 @@ struct Cutover<'a> {
 /// prevent the others.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if the targets are topics or a table is parked, or the error of a connection.
+/// `FAILED_PRECONDITION` if the targets are topics or are incomplete, or the error of a connection.
 pub async fn cut_over(
     (source, target): (&ConnectorSpec, &ConnectorSpec),
     plan: &Replication,
@@ -66,17 +65,25 @@ pub async fn cut_over(
         let message = format!("the targets of these parked tables are outdated: {}", discovery::listed(&names));
         return Err(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show JOB` has the reasons."));
     }
-    let source = discovery::connect(source).await?;
+    if !is_plan_only {
+        check_plan_is_current(source, plan).await?;
+    }
+    let mut source = discovery::connect(source).await?;
     let mut target = crate::jdbc::connect(target).await?;
     target.limit_lock_waits(LOCK_TIMEOUT).await?;
     let mut pairs = Vec::new();
     for table in &plan.tables {
         let name = target.dialect().parse_table(&plan.target_of(table)?)?;
-        pairs.push(TablePair { table, target: target.describe(&name).await? });
+        let described = source.describe(&TableName::new(&table.schema, &table.name)).await?;
+        pairs.push(TablePair { table, source: described, target: target.describe(&name).await? });
     }
     let mut cutover = Cutover { plan, source, target, is_plan_only, steps: Vec::new() };
+    if !is_plan_only {
+        cutover.check_row_counts(&pairs).await?;
+    }
     // MySQL can only number a column that has an index.
     for pair in &pairs {
+        cutover.copy_generated_columns(pair).await?;
         cutover.copy_indexes(pair).await?;
     }
     cutover.copy_sequences(&pairs).await?;
@@ -85,9 +92,60 @@ pub async fn cut_over(
     Ok(cutover.steps)
 }
 
+/// Rejects a source that has tables or columns which the job does not replicate yet.
+async fn check_plan_is_current(source: &ConnectorSpec, plan: &Replication) -> Result<()> {
+    let found = Box::pin(discovery::discover(source, &plan.discovery, &plan.tables)).await?;
+    found.check_keys()?;
+    let evolution = evolve(plan, &found.tables, &Constraints::default())?;
+    let missing = evolution.withheld.0.into_keys().collect();
+    let names = [evolution.added, evolution.changed, evolution.continued, missing].concat();
+    if names.is_empty() {
+        Ok(())
+    } else {
+        Err(incomplete("the job has not applied the changes of these tables", &names))
+    }
+}
+
+fn incomplete(reason: &str, tables: &[String]) -> Error {
+    Error::new(Code::FailedPrecondition, format!("{reason}: {}", discovery::listed(tables)))
+        .with_hint("Stop the application's writes, and wait until `weir resync JOB --check` reports no differences.")
+}
+
+async fn row_count(session: &mut Session, table: &TableDescription) -> Result<u64> {
+    let dialect = session.dialect();
+    let name = dialect.quote_table(&table.name);
+    // The rows of a PostgreSQL table's inheritance children have targets of their own.
+    let own_rows = match (dialect, table.oid) {
+        (Dialect::Postgres, Some(oid)) => {
+            format!("WHERE tableoid = {oid} OR pg_partition_root({oid}::oid) IS NOT NULL")
+        }
+        _ => String::new(),
+    };
+    session
+        .strings(&format!("SELECT COUNT(*) FROM {name} {own_rows}"))
+        .await?
+        .concat()
+        .parse()
+        .map_err(|_| malformed_catalog())
+}
+
 impl Cutover<'_> {
+    async fn check_row_counts(&mut self, pairs: &[TablePair<'_>]) -> Result<()> {
+        let mut lacking = Vec::new();
+        for pair in pairs.iter().filter(|pair| self.plan.discovery.filters_of(pair.table).is_empty()) {
+            if row_count(&mut self.source, &pair.source).await? > row_count(&mut self.target, &pair.target).await? {
+                lacking.push(pair.table.qualified_name());
+            }
+        }
+        if lacking.is_empty() { Ok(()) } else { Err(incomplete("the targets of these tables lack rows", &lacking)) }
+    }
+
+    fn is_between_postgres(&self) -> bool {
+        [&self.source, &self.target].iter().all(|session| session.dialect() == Dialect::Postgres)
+    }
+
     /// Runs and records a step, unless it has nothing to do.
-    async fn run(&mut self, object: String, statements: Result<Vec<String>>) -> Result<()> {
+    async fn run(&mut self, object: String, statements: Result<Vec<String>>, warnings: Vec<String>) -> Result<()> {
         let (statements, mut error) = match statements {
             Ok(statements) if statements.is_empty() => return Ok(()),
             Ok(statements) => (statements, None),
@@ -99,12 +157,12 @@ impl Cutover<'_> {
         if let Some(lost) = error.as_ref().filter(|error| error.code == Code::Unavailable) {
             return Err(Error { message: format!("{object}: {}", lost.message), ..lost.clone() });
         }
-        self.steps.push(CutoverStep { object, statements, error: error.map(Error::without_record_data) });
+        self.steps.push(CutoverStep { object, statements, warnings, error: error.map(Error::without_record_data) });
         Ok(())
     }
 
     async fn execute(&mut self, statements: &[String]) -> Result<()> {
-        if self.target.dialect() == weir_database_client::Dialect::Postgres {
+        if self.target.dialect() == Dialect::Postgres {
             // One request is one transaction.
             return self.target.execute(&statements.join("; ")).await;
         }

@@ -18,7 +18,11 @@ const POSTGRES_SEQUENCES: &str = "
     SELECT n.nspname, s.relname, seqincrement,
         concat('INCREMENT ', seqincrement, ' MINVALUE ', seqmin, ' MAXVALUE ', seqmax, CASE WHEN seqcycle THEN ' CYCLE' END),
         coalesce(tn.nspname, ''), coalesce(t.relname, ''), coalesce(attname, ''),
-        CASE WHEN attidentity <> '' THEN attidentity::text WHEN expression ~ '^nextval[(].*::regclass[)]$' THEN 'n' ELSE '' END
+        CASE WHEN attidentity <> '' THEN attidentity::text
+            WHEN expression !~ '^nextval[(].*::regclass[)]$' OR expression IS NULL THEN ''
+            WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = s.oid AND deptype = 'a'
+                AND refobjid = relation AND refobjsubid = number) THEN 's'
+            ELSE 'n' END
     FROM pg_sequence JOIN pg_class s ON s.oid = seqrelid JOIN pg_namespace n ON n.oid = s.relnamespace
         LEFT JOIN (uses JOIN pg_class t ON t.oid = relation AND NOT t.relispartition
             JOIN pg_namespace tn ON tn.oid = t.relnamespace
@@ -26,7 +30,7 @@ const POSTGRES_SEQUENCES: &str = "
     WHERE s.relpersistence <> 't' ORDER BY 1, 2, 5, 6, 7";
 
 const MYSQL_COUNTERS: &str = "
-    SELECT TABLE_SCHEMA, CONCAT(TABLE_NAME, '_', COLUMN_NAME, '_seq'), 1, '', TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, 'n'
+    SELECT TABLE_SCHEMA, CONCAT(TABLE_NAME, '_', COLUMN_NAME, '_seq'), 1, '', TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, 's'
     FROM information_schema.COLUMNS WHERE EXTRA LIKE '%auto_increment%' ORDER BY 1, 2";
 
 /// A sequence with one of its uses. A MySQL counter has the name that PostgreSQL would give it.
@@ -44,6 +48,8 @@ struct Sequence {
 enum Usage {
     /// The column is an identity that is generated `ALWAYS` or `BY DEFAULT`.
     Identity(&'static str),
+    /// The column's default is the next value, and the column owns the sequence.
+    Serial,
     /// The column's default is the next value.
     Default,
     /// The application or a longer expression asks for the values.
@@ -90,10 +96,11 @@ impl Cutover<'_> {
     pub(super) async fn copy_sequences(&mut self, pairs: &[TablePair<'_>]) -> Result<()> {
         let is_selected = self.plan.discovery.filter()?;
         let existing = list(&mut self.target).await?;
-        for sequence in list(&mut self.source).await? {
+        let sequences = list(&mut self.source).await?;
+        for sequence in &sequences {
             let user = match &sequence.column {
                 Some((table, column)) => {
-                    let is_user = |it: &&TablePair<'_>| it.source_name() == *table && it.table.column(column).is_some();
+                    let is_user = |it: &&TablePair<'_>| it.source.name == *table && it.table.column(column).is_some();
                     let Some(pair) = pairs.iter().find(is_user) else { continue };
                     Some((pair, column.as_str()))
                 }
@@ -104,8 +111,12 @@ impl Cutover<'_> {
                 Some((pair, column)) => format!("sequence of column {column} of table {}", pair.table.qualified_name()),
                 None => format!("sequence {}", sequence.name),
             };
-            let statements = self.sequence_statements(&sequence, user, &existing).await;
-            self.run(object, statements).await?;
+            let is_shared = sequences.iter().filter(|other| other.name == sequence.name).count() > 1;
+            let statements = match is_shared && self.target.dialect() == Dialect::MySql {
+                true => Err(unsupported("MySQL cannot share a counter among columns")),
+                false => self.sequence_statements(sequence, user, &existing).await,
+            };
+            self.run(object, statements, Vec::new()).await?;
         }
         Ok(())
     }
@@ -137,8 +148,13 @@ impl Cutover<'_> {
             let table = dialect.quote_table(&pair.target.name);
             if let Some((_, column)) = unattached {
                 let found = pair.target.column(column)?;
-                let definition = format!("{} {} NOT NULL", dialect.quote(&found.name), found.type_name);
-                statements.push(format!("ALTER TABLE {table} MODIFY {definition} AUTO_INCREMENT"));
+                let column = dialect.quote(&found.name);
+                let any_null = format!("SELECT '' FROM {table} WHERE {column} IS NULL LIMIT 1");
+                if !self.target.strings(&any_null).await?.is_empty() {
+                    return Err(unsupported("MySQL would replace the column's NULL values with numbers"));
+                }
+                statements
+                    .push(format!("ALTER TABLE {table} MODIFY {column} {} NOT NULL AUTO_INCREMENT", found.type_name));
             }
             let next = sequence.next_value(position);
             statements.extend(is_outdated.then(|| format!("ALTER TABLE {table} AUTO_INCREMENT = {next}")));
@@ -159,6 +175,8 @@ impl Cutover<'_> {
                 reference = format!("pg_get_serial_sequence({}, {})", dialect.literal(&table), dialect.literal(column));
             } else {
                 statements.push(format!("{alter} SET DEFAULT nextval({reference})"));
+                let ownership = format!("ALTER SEQUENCE {name} OWNED BY {table}.{}", dialect.quote(column));
+                statements.extend((sequence.usage == Usage::Serial && counterpart.is_none()).then_some(ownership));
             }
         }
         let Position { value, is_used } = position;
@@ -200,6 +218,7 @@ async fn list(session: &mut Session) -> Result<Vec<Sequence>> {
             usage: match usage.as_str() {
                 "a" => Usage::Identity("ALWAYS"),
                 "d" => Usage::Identity("BY DEFAULT"),
+                "s" => Usage::Serial,
                 "n" => Usage::Default,
                 _ => Usage::Other,
             },

@@ -259,6 +259,7 @@ impl<'a> Builder<'a> {
                     node
                 }
             };
+            node.separate_changes(&self.plan.graph, operator);
             if let Some(keys) = self.written_keys.get(&operator.id) {
                 node.record_keys_in(keys.clone());
             }

@@ -6,13 +6,13 @@ use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::Volatility;
 use datafusion::prelude::Expr;
 use sqlparser::tokenizer::{Location, Token};
-use weir_connector_kinds::replication::{ROW_FILTER, RowFilter};
+use weir_connector_kinds::replication::{ROW_FILTER, ReplicatedColumn, ReplicatedTable, RowFilter};
 use weir_types::{Error, Result};
 
 use crate::bind::{Context, Scope};
 use crate::error::{invalid, relocated};
 use crate::relations::join::filtered;
-use crate::relations::{Rel, internal};
+use crate::relations::{Column, Rel, column, internal, substitute};
 use crate::syntax::characters::tokens;
 use crate::syntax::script::parse_expression;
 
@@ -27,9 +27,22 @@ pub(super) fn parse(table: &str, condition: &str, at: Location) -> Result<RowFil
 }
 
 /// Returns the `rows` that satisfy a filter.
-pub(super) fn apply(filter: &RowFilter, rows: Arc<Rel>, time_zone: &str, at: Location) -> Result<Arc<Rel>> {
+pub(super) fn apply(
+    filter: &RowFilter,
+    (table, rows): (&ReplicatedTable, Arc<Rel>),
+    time_zone: &str,
+    at: Location,
+) -> Result<Arc<Rel>> {
     let bind = || {
-        let context = Context::new(Scope::nameless(&rows.columns), at, time_zone);
+        let stored = Context::new(Scope::nameless(&rows.columns), at, time_zone);
+        let mut columns = rows.columns.clone();
+        let mut values: Vec<Expr> = (0..columns.len()).map(column).collect();
+        for (index, text) in table.columns.iter().enumerate().filter_map(|(index, it)| Some((index, value_of(it)?))) {
+            let value = stored.bind(&parse_expression(&text)?)?;
+            columns[index] = Column::plain(&columns[index].name, value.data_type, true);
+            values[index] = value.expr;
+        }
+        let context = Context::new(Scope::nameless(&columns), at, time_zone);
         let condition = context.condition(&parse_expression(&filter.condition)?)?.expr;
         let is_changing = |node: &Expr| {
             Ok(matches!(node, Expr::ScalarFunction(call) if call.func.signature().volatility != Volatility::Immutable))
@@ -38,10 +51,25 @@ pub(super) fn apply(filter: &RowFilter, rows: Arc<Rel>, time_zone: &str, at: Loc
             return Err(invalid(at, "the result must depend only on the row")
                 .with_hint("Replace the current time or the random number with a constant."));
         }
-        Ok(condition)
+        Ok(substitute(&condition, &mut |index| values[index].clone()))
     };
     let condition = bind().map_err(|error| of_option(&filter.table, error, at))?;
     filtered(rows, vec![condition])
+}
+
+/// Returns the expression for the value of a column, if the string that carries it would compare differently.
+fn value_of(column: &ReplicatedColumn) -> Option<String> {
+    let name = format!("`{}`", column.name.replace('`', "``"));
+    match column
+        .source_type
+        .split('(')
+        .next()
+        .filter(|_| column.sql_type == "STRING" && !column.source_type.ends_with(']'))?
+    {
+        "character" | "bpchar" => Some(format!("RTRIM({name})")),
+        "numeric" | "decimal" => Some(format!("CAST({name} AS DECIMAL(38, 18))")),
+        _ => None,
+    }
 }
 
 fn of_option(table: &str, error: Error, at: Location) -> Error {
