@@ -54,7 +54,7 @@ pub(crate) async fn compactions(store: &StoreClient, job: &JobRecord) -> Result<
 /// If a connector cannot determine this.
 pub(crate) async fn lost(store: &StoreClient, job: &JobRecord, positions: &[SourcePositions]) -> Result<Option<Error>> {
     for (connector, reads) in sources(store, &job.graph, &job.sources, |connector| connector.retention) {
-        if let Some(lost) = connector.lost(&reads, positions).await? {
+        if let Some(lost) = weir_connector_control::reusing_connections(connector.lost(&reads, positions)).await? {
             return Ok(Some(lost));
         }
     }

@@ -50,6 +50,7 @@ impl RetentionInspector for PostgresCdc {
             }
             statuses.push(InputStatus { lost, wal_bytes, warning, ..limits.clone() });
         }
+        client.release();
         Ok(statuses)
     }
 }

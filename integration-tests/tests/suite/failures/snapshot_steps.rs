@@ -153,7 +153,14 @@ async fn a_jobmanager_killed_between_any_two_steps_of_an_abort_ends_it() {
         half_taken(&steps.cluster, &steps.job).await;
         let snapshot = listed_as(&steps.cluster, "IN_PROGRESS").await;
         let id = snapshot["id"].as_str().expect("an id");
-        steps.cluster.weir(&["snapshots", "cancel", id]);
+        // If the JobManager exits before it replies, the client retries for longer than the exchange may be frozen.
+        let mut cancellation = steps.cluster.weir_in_background(&["snapshots", "cancel", id]);
+        while cancellation.try_wait().expect("a child").is_none() {
+            if std::path::Path::new(&proof).exists() {
+                let _ended = cancellation.kill();
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
         steps.cluster.thaw("tm-2");
         steps.killed_at(step, &proof, &mut asked);
         asked.wait().expect("a child");
