@@ -20,11 +20,14 @@ pub(crate) fn invalid(location: Location, message: impl AsRef<str>) -> Error {
 
 /// Moves an error in a stored statement to the place where the script uses that statement's object.
 pub(crate) fn relocated(location: Location, error: &Error) -> Error {
+    placed(location, without_position(error.clone()))
+}
+
+/// Removes the line and the column from an error whose SQL text is not the user's script.
+pub(crate) fn without_position(error: Error) -> Error {
     let positioned = error.message.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-    let mut moved = at(error.code, location, positioned.map_or(error.message.as_str(), |(_, message)| message));
-    moved.detail.clone_from(&error.detail);
-    moved.hint.clone_from(&error.hint);
-    moved
+    let message = positioned.map_or(error.message.as_str(), |(_, message)| message);
+    Error { detail: error.detail, hint: error.hint, ..Error::new(error.code, message) }
 }
 
 /// Creates an `UNSUPPORTED` error at `location`, for valid Flink or standard SQL that Weir does not support.

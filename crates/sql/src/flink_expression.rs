@@ -12,6 +12,7 @@ use weir_sql_visit::SyntaxTree;
 use weir_types::{Error, Result};
 
 use crate::bind::{Context, Scope};
+use crate::error::without_position;
 use crate::reference;
 use crate::relations::{Column, numbered_schema};
 use crate::syntax::script;
@@ -65,11 +66,4 @@ impl FlinkExpression {
         let evaluate = || self.expr.evaluate(&batch)?.into_array(rows);
         weir_functions::bounded(i32::MAX as usize, evaluate).map_err(|error| Error::invalid(failure::reason(&error)))
     }
-}
-
-/// A position in the generated text would mislead the author of the query.
-fn without_position(error: Error) -> Error {
-    let positioned = error.message.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-    let message = positioned.map_or(error.message.as_str(), |(_, message)| message);
-    Error { detail: error.detail, hint: error.hint, ..Error::new(error.code, message) }
 }

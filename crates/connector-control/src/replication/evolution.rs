@@ -76,7 +76,8 @@ impl Evolution {
         let message = format!("the job cannot continue without table {}", self.changed.join(", "));
         Err(Error::new(Code::FailedPrecondition, message)
             .with_detail(
-                "It was dropped, or has another key or no key and other columns, and the job has no other table.",
+                "The table was dropped or has another key, and the job has no other table. A table without a key is \
+                 identified by all of its columns.",
             )
             .with_hint("Drop its target, and submit the job without a snapshot."))
     }

@@ -116,7 +116,8 @@ impl Planner<'_> {
         }
 
         let schemas = connector.text(schema_option).unwrap_or("public").to_owned();
-        // The counts must have seen every row, and the sink deletes all equal rows, whoever has written them.
+        // A count is correct only if the job has read the whole table and its state never expires. The sink replaces all
+        // equal rows, so the target must have no other writer.
         let counts_rows = kind != TargetKind::Topics
             && !target.get(DELIVERY_GUARANTEE).is_some_and(|guarantee| guarantee.eq_ignore_ascii_case(EXACTLY_ONCE))
             && existing_rows != ExistingRows::Keep

@@ -10,7 +10,7 @@ use weir_connector_kinds::replication::{ROW_FILTER, ReplicatedColumn, Replicated
 use weir_types::{Error, Result};
 
 use crate::bind::{Context, Scope};
-use crate::error::{invalid, relocated};
+use crate::error::{invalid, placed, without_position};
 use crate::relations::join::filtered;
 use crate::relations::{Column, Rel, column, internal, substitute};
 use crate::syntax::characters::tokens;
@@ -73,7 +73,6 @@ fn value_of(column: &ReplicatedColumn) -> Option<String> {
 }
 
 fn of_option(table: &str, error: Error, at: Location) -> Error {
-    let positioned = error.message.strip_prefix("line ").and_then(|rest| rest.split_once(": "));
-    let cause = positioned.map_or(error.message.as_str(), |(_, cause)| cause);
-    relocated(at, &Error { message: format!("option '{ROW_FILTER}{table}' is invalid: {cause}"), ..error.clone() })
+    let cause = without_position(error);
+    placed(at, Error { message: format!("option '{ROW_FILTER}{table}' is invalid: {}", cause.message), ..cause })
 }
