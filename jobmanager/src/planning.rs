@@ -5,6 +5,7 @@
 
 mod assumed_tables;
 mod captured_tables;
+mod catalogs;
 pub(crate) mod following;
 pub(crate) mod inputs_digest;
 mod new_streams;
@@ -57,9 +58,7 @@ use crate::tables::{checks, extents, identities, output, sources};
 /// The maximum size of a script.
 pub(crate) const SCRIPT_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of schemas that are inferred for one script.
-const INFERRED_TABLES_MAX: usize = 64;
-/// The number of leading characters of a query that form its job's name.
-const TITLE_CHARACTERS: usize = 40;
+const INFERRED_TABLES_MAX: usize = 256;
 /// How long a submission that uses streams waits for the store. This is long enough for a restart of the store.
 const STORE_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -186,8 +185,10 @@ impl Planner {
             // The planner reports a failure only if the script needs the table, so that a view of it can be dropped.
             schemas.push((table.connector, self.sampler.infer(confined, deadline).await));
         }
-        Err(Error::invalid(format!("the script needs the schemas of more than {INFERRED_TABLES_MAX} paths"))
-            .with_hint("Read files with the same columns through one pattern, such as 'data/*.csv'."))
+        Err(Error::invalid(format!(
+            "the script needs the schemas of more than {INFERRED_TABLES_MAX} paths and catalog tables"
+        ))
+        .with_hint("Read files with the same columns through one pattern, such as 'data/*.csv'."))
     }
 
     /// Returns the plan of the script that best matches the snapshot. `fresh`, the plan for a new job, is one of the
@@ -337,20 +338,11 @@ impl Planner {
         {
             // Rows that the client has received cannot be retracted, so a query never restarts and needs no
             // checkpoints.
-            graph.name = title(&weir_sql::without_secrets(&request.sql));
+            graph.name = stored::title(&weir_sql::without_secrets(&request.sql));
             graph.options.restart = RestartStrategy::None;
             graph.options.checkpoint_interval_ms = None;
         }
         Ok(step)
-    }
-}
-
-/// Returns the job name for a query, which is the beginning of its text.
-fn title(query: &str) -> String {
-    let words = query.split_whitespace().collect::<Vec<_>>().join(" ");
-    match words.char_indices().nth(TITLE_CHARACTERS) {
-        Some((end, _)) => format!("{}…", &words[..end]),
-        None => words,
     }
 }
 
@@ -434,6 +426,10 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
             }
             if is_resumed {
                 stored::check_unmasked(request.options.iter(), &graph)?;
+            }
+            if !is_plan_only {
+                let is_first = !is_resumed && restoring.is_none() && request.job_index.unwrap_or(0) == 0;
+                Box::pin(planner.prepare_catalogs(&reach, &planned.catalog_changes, Some(&graph), is_first)).await?;
             }
             let mut restoring = open_inputs(store, &reach, &graph, restoring).await?;
             if let Some((_, held)) = &mut restoring {

@@ -197,15 +197,7 @@ pub(crate) enum Command {
     Resync(resync::ResyncArgs),
     /// Give the targets of a replicated database the indexes and sequences of its source
     #[command(after_help = examples(&["weir cutover shop --plan", "weir cutover shop"]))]
-    Cutover {
-        /// Job name, id, or id prefix of at least 8 digits
-        job: String,
-        /// Show the statements, and change nothing
-        #[arg(long)]
-        plan: bool,
-        #[command(flatten)]
-        namespace: NamespaceArgs,
-    },
+    Cutover(resync::CutoverArgs),
     /// End a job immediately, even if it is blocked or restarting, and retain its latest checkpoint
     #[command(after_help = examples(&["weir suspend clicks"]))]
     Suspend {

@@ -1,4 +1,4 @@
-//! The arguments of `weir resync`.
+//! The arguments of `weir resync` and `weir cutover`.
 
 use clap::Args;
 
@@ -25,6 +25,20 @@ pub(crate) struct ResyncArgs {
     /// Idempotency key: repeating the command with the same key starts only one resync
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
+    #[command(flatten)]
+    pub namespace: NamespaceArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CutoverArgs {
+    /// Job name, id, or id prefix of at least 8 digits
+    pub job: String,
+    /// Show the statements, and change nothing
+    #[arg(long)]
+    pub plan: bool,
+    /// Do not compare the rows of the targets with those of the source
+    #[arg(long)]
+    pub skip_comparison: bool,
     #[command(flatten)]
     pub namespace: NamespaceArgs,
 }

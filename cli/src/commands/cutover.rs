@@ -5,12 +5,15 @@ use weir_proto::pb::client::v1 as pb;
 use weir_types::{Code, Error, Result};
 
 use crate::args::Global;
+use crate::args::resync::CutoverArgs;
 use crate::connect::{self, JobManager};
-use crate::identity::{Identity, NamespaceArgs};
+use crate::identity::Identity;
 use crate::output;
 
-pub(crate) async fn run(global: &Global, job: String, plan_only: bool, namespace: &NamespaceArgs) -> Result<()> {
-    let request = pb::CutOverRequest { job, namespace: Identity::load(global)?.namespace(namespace)?, plan_only };
+pub(crate) async fn run(global: &Global, args: CutoverArgs) -> Result<()> {
+    let CutoverArgs { job, plan: plan_only, skip_comparison, namespace } = args;
+    let namespace = Identity::load(global)?.namespace(&namespace)?;
+    let request = pb::CutOverRequest { job, namespace, plan_only, skip_comparison };
     let cut_over = |mut jobmanager: JobManager, request| async move { jobmanager.cut_over(request).await };
     let cutover = connect::ask(global, request, cut_over).await?;
     if global.json {

@@ -68,7 +68,7 @@ pub(crate) async fn run(args: Args) -> Result<()> {
             snapshots::stop(global, job, savepoint_path, drain, wait).await
         }
         Command::Update(args) => update::run(global, args).await,
-        Command::Cutover { job, plan, namespace } => cutover::run(global, job, plan, &namespace).await,
+        Command::Cutover(args) => cutover::run(global, args).await,
         Command::Resync(args) => resync::run(global, args).await,
         Command::Suspend { job, namespace } => suspension::suspend(global, job, &namespace).await,
         Command::Resume(args) => suspension::resume(global, args).await,

@@ -4,12 +4,11 @@
 //! between which the job has had time to write it.
 
 use std::collections::HashMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use arrow::util::display::{ArrayFormatter, FormatOptions};
 use serde::Serialize;
 use tonic::Streaming;
+use weir_inspect::row_hashes::RowHashes;
 use weir_proto::from_status;
 use weir_proto::pb::client::v1 as pb;
 use weir_proto::pb::client::v1::execute_reply::Event;
@@ -28,7 +27,7 @@ const EXAMPLES_MAX: usize = 10;
 const RETRACTIONS: [u8; 2] = [1, 3];
 
 /// The hash of each row, by the values of its key.
-type RowHashes = HashMap<Vec<String>, u64>;
+type HashesByKey = HashMap<Vec<String>, u64>;
 
 /// The hashes of the expected and the stored row, for each key at which they differ.
 type Differences = HashMap<Vec<String>, (Option<u64>, Option<u64>)>;
@@ -177,7 +176,7 @@ impl Checker<'_> {
 
     /// Returns the number of expected rows, and the differences.
     async fn compare(&self, target: &CheckedTarget) -> Result<(usize, Differences)> {
-        let mut expected = RowHashes::new();
+        let mut expected = HashesByKey::new();
         let apply = |key, hash, change| {
             _ = if RETRACTIONS.contains(&change) { expected.remove(&key) } else { expected.insert(key, hash) }
         };
@@ -207,35 +206,13 @@ impl Checker<'_> {
                 Event::Rows(rows) => Batch::decode(rows)?,
                 Event::Done(_) => return Ok(()),
             };
-            let columns = batch.rows.columns();
-            let formatters = columns.iter().map(|column| ArrayFormatter::try_new(column, &FormatOptions::default()));
-            let formatters: Vec<_> = formatters.collect::<Result<_, _>>().map_err(malformed)?;
+            let hashes = RowHashes::new(&batch.rows)?;
             for row in 0..batch.rows.num_rows() {
-                let value = |column: usize| {
-                    Some(formatters.get(column)?.value(row).to_string()).filter(|_| columns[column].is_valid(row))
-                };
-                let mut hasher = DefaultHasher::new();
-                (0..columns.len()).for_each(|column| value(column).map(normalized).hash(&mut hasher));
-                visit(
-                    target.key.iter().filter_map(|column| value(*column)).collect(),
-                    hasher.finish(),
-                    batch.change(row),
-                );
+                let key = target.key.iter().filter_map(|column| hashes.value(row, *column)).collect();
+                visit(key, hashes.hash(row), batch.change(row));
             }
         }
     }
-}
-
-/// Removes the differences that a database introduces when it stores a string as JSON or as a time.
-fn normalized(value: String) -> String {
-    if value.starts_with(['{', '['])
-        && let Ok(mut document) = serde_json::from_str::<serde_json::Value>(&value)
-    {
-        document.sort_all_objects();
-        return document.to_string();
-    }
-    let is_time = value.matches(':').count() == 2 && value.chars().all(|c| c.is_ascii_digit() || "-:. ".contains(c));
-    if is_time && value.contains('.') { value.trim_end_matches('0').trim_end_matches('.').to_owned() } else { value }
 }
 
 async fn next(replies: &mut Streaming<pb::ExecuteReply>) -> Result<Event> {
@@ -247,18 +224,4 @@ async fn next(replies: &mut Streaming<pb::ExecuteReply>) -> Result<Event> {
 
 fn malformed(cause: impl ToString) -> Error {
     Error::internal("could not read the rows of a check").with_detail(cause.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn json_and_times_are_compared_by_value() {
-        let is_same = |[one, other]: [&str; 2]| normalized(one.to_owned()) == normalized(other.to_owned());
-        let same =
-            [["12:00:00.500", "12:00:00.5"], ["12:00:10.000", "12:00:10"], [r#"{"b":1,"a":2}"#, r#"{"a": 2, "b": 1}"#]];
-        assert_eq!(same.map(is_same), [true; 3]);
-        assert_eq!([["1.50", "1.5"], ["12:00:10", "12:00:1"], ["[1]", "[2]"]].map(is_same), [false; 3]);
-    }
 }

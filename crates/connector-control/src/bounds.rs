@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use weir_connector_kinds::{http, jdbc};
+use weir_connector_kinds::{http, iceberg, jdbc};
 pub use weir_durable::bounds::Bounds;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
@@ -18,7 +18,13 @@ pub fn paths(table: &ConnectorSpec) -> impl Iterator<Item = &Path> {
         (is_url || is_path).then(|| Path::new(value.strip_prefix("file://").unwrap_or(value)))
     });
     let certificates = jdbc::certificate_files(table).into_iter().flatten().chain(http::certificate_files(table));
-    named.chain(certificates.map(Path::new))
+    let warehouse = iceberg::warehouse_directory(table).map(|path| path.strip_prefix("file://").unwrap_or(path));
+    named.chain(certificates.chain(warehouse).map(Path::new))
+}
+
+/// Returns whether a table can open files. Those of a table in a catalog are named by its metadata.
+pub fn has_files(table: &ConnectorSpec) -> bool {
+    table.kind.descriptor().catalog.is_some() || paths(table).next().is_some()
 }
 
 /// Checks that all paths of a table are under its permitted roots.

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use arrow_schema::Schema;
 use async_trait::async_trait;
+use weir_connector_kinds::catalog::CatalogChange;
+use weir_connector_kinds::file_schema::FileSchema;
 use weir_coordination::metadata::{JobRecord, SnapshotEntry};
 use weir_coordination::restore::Extent;
 use weir_coordination::update::Compaction;
@@ -48,6 +50,43 @@ pub struct Capabilities {
     pub tables: Option<Arc<dyn TableChecker>>,
     /// For a connector whose options can name the same data in several ways.
     pub identity: Option<Arc<dyn TableIdentifier>>,
+    /// For a connector whose tables are in a [catalog](weir_types::connector::Descriptor::catalog).
+    pub catalog: Option<Arc<dyn CatalogManager>>,
+    /// For a connector whose tables have versions that can be named.
+    pub tags: Option<Arc<dyn SnapshotTagger>>,
+}
+
+/// Reads and changes the definitions in an external catalog.
+#[async_trait]
+pub trait CatalogManager: Send + Sync {
+    /// Returns the definition of a table, or the names that the setting [`LISTING`](weir_connector_kinds::jdbc::LISTING)
+    /// requests.
+    async fn describe(&self, table: &ConnectorSpec) -> Result<FileSchema>;
+
+    /// Changes a table or its database.
+    async fn apply(&self, table: &ConnectorSpec, change: &CatalogChange) -> Result<()>;
+}
+
+/// Names the versions of tables that a job or a savepoint needs, so that the external system keeps them. A sink's version is
+/// tagged when its transaction is committed.
+///
+/// # Example
+/// ```text
+/// tag_input(sources, checkpoint 1)    the job holds a tag, which moves with its checkpoints
+/// tag_input(sources, savepoint 2)     the savepoint holds another
+/// release(table, job)                 the job has ended
+/// release(table, savepoint 2)         the savepoint is deleted
+/// ```
+#[async_trait]
+pub trait SnapshotTagger: Send + Sync {
+    /// Tags the versions that a restore of a completed snapshot would read.
+    async fn tag_input(&self, sources: &JobSources<'_>, snapshot: &SnapshotEntry) -> Result<()>;
+
+    /// Returns the savepoint whose tag the commit of a transaction sets.
+    fn savepoint_of(&self, transaction: &PreparedTransaction) -> Option<SnapshotId>;
+
+    /// Removes the tags that the job or the savepoint with the id `holder` has in a table.
+    async fn release(&self, table: &ConnectorSpec, holder: &str) -> Result<()>;
 }
 
 /// Asks an external system which data a table refers to.

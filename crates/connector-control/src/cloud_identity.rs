@@ -1,5 +1,6 @@
 //! Finds the tables that could use a [cloud identity](CloudIdentity), and passes its keys to Kafka clients.
 
+use weir_connector_kinds::iceberg;
 use weir_kafka_client::config::{AwsKeys, Config, MSK_IAM};
 use weir_storage::CloudIdentity;
 use weir_types::graph::ConnectorSpec;
@@ -14,12 +15,17 @@ pub enum IdentityUse {
     Bucket,
     /// A login to a server, which the namespace's allowed hosts restrict.
     Login,
+    /// Both.
+    BucketAndLogin,
 }
 
 /// Returns how a table would use an identity, or `None` if it has no use for one.
 pub fn use_of(table: &ConnectorSpec) -> Option<IdentityUse> {
     if table.text("properties.sasl.mechanism").is_some_and(|mechanism| mechanism.trim().eq_ignore_ascii_case(MSK_IAM)) {
         return Some(IdentityUse::Login);
+    }
+    if table.kind.descriptor().catalog.is_some() {
+        return Some(if iceberg::signs_requests(table) { IdentityUse::BucketAndLogin } else { IdentityUse::Bucket });
     }
     bounds::paths(table).any(|path| path.to_str().is_some_and(is_object_url)).then_some(IdentityUse::Bucket)
 }

@@ -17,6 +17,7 @@ pub mod secrets;
 
 pub mod filesystem;
 mod http;
+mod iceberg;
 pub mod jdbc;
 mod kafka;
 pub mod mysql_cdc;
@@ -43,8 +44,8 @@ use weir_types::transaction::IGNORE_LOST_OUTPUT;
 use weir_types::{Code, Error, Result};
 
 pub use self::capabilities::{
-    Capabilities, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager, SplitEnumerator,
-    TableChecker, TableIdentifier, input_lost,
+    Capabilities, CatalogManager, InputPinner, OutputCommitter, PositionCommitter, RetentionInspector, SlotManager,
+    SnapshotTagger, SplitEnumerator, TableChecker, TableIdentifier, input_lost,
 };
 pub use self::handle::Handle;
 pub use self::reuse::reusing_connections;
@@ -56,6 +57,7 @@ const CONNECTORS: &[(ConnectorKind, Registration)] = &[
     (kinds::http::REST_LOOKUP, http::REGISTRATION),
     (kinds::http::ASYNC_SINK, http::REGISTRATION),
     (kinds::http::SINK, http::REGISTRATION),
+    (kinds::iceberg::KIND, iceberg::REGISTRATION),
     (kinds::jdbc::KIND, jdbc::REGISTRATION),
     (kinds::kafka::KIND, kafka::REGISTRATION),
     (kinds::kafka::UPSERT_KIND, kafka::REGISTRATION),

@@ -353,7 +353,7 @@ const REMOTE_SCHEMES: [&str; 13] =
     ["s3", "s3a", "s3n", "s3p", "hdfs", "viewfs", "gs", "oss", "abfs", "abfss", "wasb", "wasbs", "jar"];
 
 /// Rejects a path that names an unsupported file system or another host.
-fn check_scheme(path: &str) -> Result<()> {
+pub(crate) fn check_scheme(path: &str) -> Result<()> {
     const MOUNT: &str = "Mount the storage on every machine of the cluster, and give its path or a file:// URL.";
     if is_object_url(path) {
         return location(path).map(drop);

@@ -4,6 +4,7 @@
 //!
 //! This file lists all connectors. `CONTRIBUTING.md` explains how to add one.
 
+pub mod catalog;
 pub mod cdc;
 pub mod file_schema;
 pub mod file_selection;
@@ -21,6 +22,7 @@ pub mod datagen;
 pub mod faker;
 pub mod filesystem;
 pub mod http;
+pub mod iceberg;
 pub mod jdbc;
 pub mod kafka;
 pub mod materialized;
@@ -44,6 +46,7 @@ pub use formats::{DEBEZIUM_SCHEMA, TIMESTAMP_UNIT};
 pub const ALL: &[ConnectorKind] = &[
     stream_store::KIND,
     filesystem::KIND,
+    iceberg::KIND,
     kafka::KIND,
     kafka::UPSERT_KIND,
     jdbc::KIND,
@@ -72,7 +75,7 @@ pub const ALL: &[ConnectorKind] = &[
 const REPLICATION_SOURCES: &[replication::SourceConnector] = &[postgres_cdc::REPLICATION, mysql_cdc::REPLICATION];
 /// The connectors that `REPLICATE DATABASE` can write.
 const REPLICATION_TARGETS: &[replication::TargetConnector] =
-    &[jdbc::REPLICATION, kafka::REPLICATION, kafka::UPSERT_REPLICATION];
+    &[jdbc::REPLICATION, iceberg::REPLICATION, kafka::REPLICATION, kafka::UPSERT_REPLICATION];
 
 /// Looks up a connector by name.
 pub fn find(name: &str) -> Option<ConnectorKind> {

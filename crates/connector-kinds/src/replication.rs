@@ -16,8 +16,8 @@ use weir_types::graph::{ConnectorSpec, JobGraph, JobOptions, OperatorSpec};
 use weir_types::{Code, Error, Result};
 
 pub use self::planned::{ColumnHistory, PlannedTypes, is_fault_of_table, parks_tables};
-use crate::jdbc::{Dialect, TableName};
-use crate::{REPLICATION_SOURCES, REPLICATION_TARGETS, kafka};
+use crate::jdbc::{Dialect, TableName, URL};
+use crate::{REPLICATION_SOURCES, REPLICATION_TARGETS, iceberg, kafka};
 
 /// The option of the source that decides how changes of its tables are applied.
 pub const BEHAVIOR: &str = "schema.change.behavior";
@@ -114,6 +114,8 @@ pub enum TargetKind {
     Database(Dialect),
     /// One Kafka topic for each table.
     Topics,
+    /// The tables of an Iceberg catalog.
+    Lake,
 }
 
 impl TargetKind {
@@ -122,6 +124,15 @@ impl TargetKind {
         match self {
             Self::Database(_) => TABLE_NAME,
             Self::Topics => kafka::TOPIC,
+            Self::Lake => iceberg::TABLE,
+        }
+    }
+
+    /// Returns the options that say where all targets are.
+    pub fn place_options(self) -> &'static [&'static str] {
+        match self {
+            Self::Database(_) | Self::Topics => &[URL],
+            Self::Lake => &[iceberg::URI, iceberg::WAREHOUSE, iceberg::DATABASE],
         }
     }
 }
@@ -143,8 +154,9 @@ impl TargetConnector {
     /// `UNSUPPORTED` if it cannot be a target.
     pub fn find(name: &str) -> Result<Self> {
         REPLICATION_TARGETS.iter().copied().find(|target| target.kind.as_str() == name).ok_or_else(|| {
-            Error::new(Code::Unsupported, format!("a database cannot be replicated to connector '{name}'"))
-                .with_hint("Use a JDBC catalog, or the connector 'jdbc', 'upsert-kafka' or 'kafka'.")
+            Error::new(Code::Unsupported, format!("a database cannot be replicated to connector '{name}'")).with_hint(
+                "Use a JDBC or Iceberg catalog, or the connector 'jdbc', 'iceberg', 'upsert-kafka' or 'kafka'.",
+            )
         })
     }
 }
@@ -477,6 +489,7 @@ impl Replication {
                 dialect
                     .quote_table(&TableName { schema: pattern.schema.as_deref().map(fill), name: fill(&pattern.name) })
             }
+            TargetKind::Lake => fill(&self.target_pattern),
             TargetKind::Topics => fill(&self.target_pattern)
                 .replace(|other: char| !other.is_ascii_alphanumeric() && !".-_".contains(other), "_"),
         })

@@ -18,6 +18,7 @@ mod filesystem;
 mod format;
 mod former_decoding;
 mod http;
+mod iceberg;
 mod jdbc;
 mod kafka;
 mod lookup;
@@ -59,6 +60,7 @@ use self::former_decoding::RecordDecoders;
 const CONNECTORS: &[(ConnectorKind, &dyn Runtime)] = &[
     (kinds::stream_store::KIND, &stream_store::Streams),
     (kinds::filesystem::KIND, &filesystem::Files),
+    (kinds::iceberg::KIND, &iceberg::Iceberg),
     (kinds::kafka::KIND, &kafka::Kafka),
     (kinds::kafka::UPSERT_KIND, &kafka::Kafka),
     (kinds::postgres_cdc::KIND, &postgres_cdc::PostgresCdc),

@@ -11,6 +11,7 @@ mod groups;
 pub mod names;
 pub mod query;
 mod restrictions;
+pub mod row_hashes;
 mod simplify;
 pub mod snapshot;
 pub mod summary;

@@ -7,9 +7,11 @@ mod dependencies;
 mod describe;
 pub(crate) mod dialects;
 mod expected_rows;
+mod external;
 mod functions;
 mod groups;
 mod inherited;
+mod insert;
 mod job_control;
 pub(crate) mod jobs;
 pub(crate) mod limits;
@@ -27,37 +29,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use datafusion::prelude::Expr;
-use sqlparser::ast::{self, Ident, Query, Spanned};
+use sqlparser::ast::Query;
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::catalog::CatalogChange;
 use weir_connector_kinds::replication::Replication;
 use weir_functions::budget::{self, Cancellation};
 use weir_types::connector::SinkStorage;
-use weir_types::dead_letters::ErrorMode;
 use weir_types::declared::{Declaration, DeclarationChange, Session};
 use weir_types::function::FunctionResolver;
-use weir_types::graph::{ConnectorSpec, JobGraph, SinkSpec, TableRows};
+use weir_types::graph::{ConnectorSpec, JobGraph, TableRows};
 use weir_types::ids::OperatorUid;
 use weir_types::materialized::MaterializedTable;
 use weir_types::restore::ClaimMode;
-use weir_types::spelling::{agreeing, plural};
 use weir_types::{Code, Error, Result};
 
-use crate::bind::cast::Assignment;
-use crate::bind::{Context, Scope, Value, malformed_pattern};
-use crate::error::{invalid, nearest, placed, start};
+use crate::bind::malformed_pattern;
+use crate::error::placed;
 use crate::optimize::Joins;
-use crate::query::Binder;
-use crate::relations::{Column, Kind, Origin, Rel, Table, column};
+use crate::relations::{Rel, Table};
 use crate::settings::{LEGACY_TYPES, RestoreOptions, Settings};
 use crate::show;
 use crate::syntax::jobs::JobStatement;
 use crate::syntax::table_hints::all_taken;
-use crate::syntax::{
-    Insert, Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary,
-};
+use crate::syntax::{Show, Shown, Statement, StatementKind, create_function, legacy, script, table_like, temporary};
+use crate::tables::Catalog;
 use crate::tables::inferred::{FileSchemas, SchemaRequest, with_warnings};
-use crate::tables::{Catalog, Entry};
 pub use dependencies::Removal;
 use inherited::{DeclaredStatements, Inherited};
 use jobs::{Boundary, Job};
@@ -145,6 +141,8 @@ pub struct Planned {
     pub session: Session,
     /// For a shell statement, the changes to the persistent declarations.
     pub changes: Vec<DeclarationChange>,
+    /// The changes of external catalogs, which must be applied in this order before the job starts.
+    pub catalog_changes: Vec<(TableUse, CatalogChange)>,
     /// For a shell statement, the rest of a `DROP`.
     pub removal: Removal,
     /// The tables for which `changes` stores options, in a definition or in the hint of a view.
@@ -296,6 +294,7 @@ struct Planner<'a> {
     replication: Option<Replication>,
     /// The materialized tables that the script creates, each with its `FRESHNESS` in milliseconds.
     freshness: BTreeMap<String, Option<u64>>,
+    external: external::ExternalChanges,
     /// See [`Planned::removal`].
     removal: Removal,
     /// See [`dependencies::private_names`].
@@ -326,6 +325,7 @@ impl<'a> Planner<'a> {
             weighed: RefCell::default(),
             replication: None,
             freshness: BTreeMap::new(),
+            external: external::ExternalChanges::default(),
             removal: Removal::default(),
             private: BTreeSet::new(),
             group: None,
@@ -344,7 +344,9 @@ impl<'a> Planner<'a> {
             malformed_pattern(expr, dialect).into_iter().for_each(|said| self.catalog.remark(said))
         });
         self.catalog.hints.clone_from(hints);
-        self.statement(kind, *location)?;
+        if !self.external_statement(kind, *location)? {
+            self.statement(kind, *location)?;
+        }
         all_taken(&self.catalog.hints)
     }
 
@@ -372,15 +374,18 @@ impl<'a> Planner<'a> {
             }
             StatementKind::AddJar(path) => self.add_jar(path, at)?,
             StatementKind::RemoveJar(path) => self.remove_jar(path, at)?,
-            StatementKind::Nothing | StatementKind::Cascade | StatementKind::Job(_) => {}
+            StatementKind::Nothing
+            | StatementKind::Cascade
+            | StatementKind::Job(_)
+            | StatementKind::ExternalDatabase { .. } => {}
             StatementKind::AlterTable(alter) => self.alter_table(alter, at)?,
             StatementKind::RenameView { from, to } => self.rename_view(from, to)?,
             StatementKind::Swap(name) => self.swap(name),
-            StatementKind::Places(places) => self.catalog.places = places.clone(),
+            StatementKind::Places(places) => self.set_places(places, at)?,
             StatementKind::DropDatabase { name, cascade, places } => self.drop_database(name, *cascade, places)?,
             StatementKind::CreateView(view) => self.create_view(view, at)?,
             StatementKind::CreateMaterialized(table) => self.create_materialized(table, at)?,
-            StatementKind::Drop { what, name, if_exists } => self.drop(what, name, *if_exists)?,
+            StatementKind::Drop { what, name, if_exists, .. } => self.drop(what, name, *if_exists)?,
             StatementKind::Set { key, value } => {
                 self.set.insert(key.clone(), value.clone());
                 self.settings = self.effective().map_err(|error| placed(at, error))?;
@@ -420,120 +425,6 @@ impl<'a> Planner<'a> {
 
     fn effective(&self) -> Result<Settings> {
         Settings::of(self.context.defaults.iter().chain(&self.set).chain(&self.context.overrides))
-    }
-
-    /// Looks up the target table of an INSERT and checks that it is writable.
-    fn written_table(&self, name: &Ident) -> Result<Arc<Table>> {
-        let at = name.span.start;
-        self.check_not_materialized(name, "written")?;
-        let table = match self.catalog.find(name)? {
-            Some(Entry::Table(table, _)) => table,
-            Some(Entry::View(_)) => {
-                return Err(invalid(at, format!("{} is a view: it cannot be written", name.value)));
-            }
-            None => return Err(Binder::new(&self.catalog, self.time_zone()).no_table(&name.value, at)),
-        };
-        table.check_usable()?;
-        if !table.kind().descriptor().sink {
-            return Err(invalid(at, format!("table {} cannot be written", table.name))
-                .with_detail(format!("Connector '{}' is a source only.", table.kind())));
-        }
-        let known = table.kind().descriptor().metadata_written;
-        for (column, origin) in table.columns.iter().zip(&table.origins) {
-            if let Origin::Metadata { key, is_virtual: false, .. } = origin
-                && !known.contains(&key.as_str())
-                && weir_types::partition::parse_key(key).is_none()
-            {
-                let what = format!("metadata column {} of table {} cannot be written", column.name, table.name);
-                return Err(invalid(at, what).with_hint("Declare it METADATA … VIRTUAL to make it read-only."));
-            }
-        }
-        Ok(table)
-    }
-
-    fn insert(&self, insert: &Insert) -> Result<Write> {
-        let at = insert.table.span.start;
-        let mut table = self.written_table(&insert.table)?;
-        if insert.overwrites {
-            self.mark_overwritten(&mut table, insert.location)?;
-        }
-        let declared = table;
-        let mut table = self.catalog.replacements.sink(&declared)?;
-        if let Some((action, at)) = insert.on_conflict {
-            declared.check_has_conflicts(at)?;
-            Arc::make_mut(&mut table).on_conflict = action;
-        }
-        let query = self.written_query(&insert.query, insert.location)?;
-        let indices = table.writable();
-        let writable: Vec<&Column> = indices.iter().map(|index| &declared.columns[*index]).collect();
-        let targets = targets(insert, &writable)?;
-        let expected = targets.iter().filter(|source| matches!(source, ColumnSource::Selected(_))).count();
-        if query.columns.len() != expected {
-            return Err(invalid(
-                at,
-                format!(
-                    "the query has {}, but {expected} {} written to {}",
-                    plural(query.columns.len(), "column"),
-                    agreeing(expected, "is", "are"),
-                    table.name
-                ),
-            )
-            .with_detail(format!(
-                "The query has ({}), the table ({}).",
-                listed(query.columns.iter()),
-                listed(writable.iter().copied())
-            )));
-        }
-        let query_at = insert.location;
-        let scope = Scope::nameless(&query.columns);
-        let cx = Context::new(scope, query_at, self.time_zone());
-        let constants = Context::new(Scope::nameless(&[]), query_at, self.time_zone());
-        let mut exprs = Vec::with_capacity(writable.len());
-        let mut columns = Vec::with_capacity(writable.len());
-        let drops_nulls = self.settings.drops_nulls || table.connector.error_mode() != ErrorMode::Fail;
-        let mut dropped_nulls = Vec::new();
-        for ((index, target), source) in indices.iter().zip(&writable).zip(targets) {
-            let (value, name, at) = match source {
-                ColumnSource::Selected(index) => {
-                    let found = &query.columns[index];
-                    let value = Value::new(column(index), found.data_type.clone(), found.nullable);
-                    (value, found.name.as_str(), found.at.unwrap_or(query_at))
-                }
-                ColumnSource::Given(expr) => {
-                    // As in Hive and Flink, a string can name a partition of any type.
-                    let mut value = constants.bind(expr)?;
-                    if value.data_type == arrow::datatypes::DataType::Utf8 {
-                        value = constants.cast(value, &target.data_type)?;
-                    }
-                    (value, "PARTITION", start(expr.span(), query_at))
-                }
-                ColumnSource::Nothing => (Value::literal(datafusion::common::ScalarValue::Null), "NULL", query_at),
-            };
-            // Never truncate primary key columns, because truncated keys could collide.
-            let is_uncut = self.settings.has_legacy_types || table.primary_key.contains(index);
-            let target = &Column { length: target.length.filter(|_| !is_uncut), ..Column::clone(target) };
-            let value = Context { at, ..cx }.assign(Assignment { value, name, target })?;
-            let (value, is_checked) = if drops_nulls { unchecked(value) } else { (value, true) };
-            // The file that replaces a table in a test has strings as the keys of its maps.
-            let stored_type = &table.columns[*index].data_type;
-            let value = if *stored_type == target.data_type { value } else { cx.cast(value, stored_type)? };
-            let (expr, column) = table.written(*index, value)?;
-            if !is_checked {
-                dropped_nulls.push(column.name.clone());
-            }
-            exprs.push(expr);
-            columns.push(Column { nullable: column.nullable || !is_checked, ..column });
-        }
-        if !dropped_nulls.is_empty() {
-            let connector = &mut Arc::make_mut(&mut table).connector;
-            connector.options.insert(SinkSpec::DROPPED_NULLS.to_owned(), dropped_nulls.join("\n"));
-        }
-        if insert.overwrites && self.settings.fixtures.is_none() {
-            batch::mark_static_partition(&mut table, insert, &columns, &exprs)?;
-        }
-        let rel = Arc::new(Rel { kind: Kind::Calc { input: query, predicate: None, exprs }, columns });
-        let rel = crate::query::unseen_deletes::forward(&rel, &table);
-        Ok(Write { table, rel, at, is_batch: self.settings.is_batch, restore: self.settings.restore.clone() })
     }
 
     /// Plans a standalone query as an INSERT into an implicit result table.
@@ -643,58 +534,8 @@ impl<'a> Planner<'a> {
             weighed: self.weighed.take(),
             session,
             changes,
+            catalog_changes: self.external.changes,
             removal: self.removal,
         })
     }
-}
-
-/// Removes the NOT NULL check from a value. Also returns `true` if the value had no such check.
-fn unchecked(value: Value) -> (Value, bool) {
-    match &value.expr {
-        Expr::ScalarFunction(call) if call.func.name() == "$not_null" => {
-            let expr = call.args.first().cloned().unwrap_or_else(|| value.expr.clone());
-            (Value { expr, ..value }, false)
-        }
-        _ => (value, true),
-    }
-}
-
-/// The source of the value that an INSERT writes to a column.
-#[derive(Clone, Copy, Debug)]
-enum ColumnSource<'e> {
-    /// A column of the query.
-    Selected(usize),
-    /// A constant from `PARTITION (column = value)`.
-    Given(&'e ast::Expr),
-    /// NULL.
-    Nothing,
-}
-
-/// Returns the source of each writable column.
-fn targets<'e>(insert: &'e Insert, writable: &[&Column]) -> Result<Vec<ColumnSource<'e>>> {
-    let mut sources = vec![ColumnSource::Nothing; writable.len()];
-    let given = insert.partition.iter().map(|(name, value)| (name, ColumnSource::Given(value)));
-    let selected = insert.columns.iter().enumerate().map(|(index, name)| (name, ColumnSource::Selected(index)));
-    for (name, source) in given.chain(selected) {
-        let Some(position) = writable.iter().position(|column| column.name == name.value) else {
-            let error = invalid(name.span.start, format!("column {} is not a writable column", name.value));
-            return Err(match nearest(&name.value, writable.iter().map(|column| column.name.as_str())) {
-                Some(near) => error.with_hint(format!("Did you mean {near}? Names are case-sensitive.")),
-                None => error,
-            });
-        };
-        if !matches!(std::mem::replace(&mut sources[position], source), ColumnSource::Nothing) {
-            return Err(invalid(name.span.start, format!("column {} is specified twice", name.value)));
-        }
-    }
-    if insert.columns.is_empty() {
-        let others = sources.iter_mut().filter(|source| matches!(source, ColumnSource::Nothing));
-        others.enumerate().for_each(|(index, source)| *source = ColumnSource::Selected(index));
-    }
-    Ok(sources)
-}
-
-fn listed<'c>(columns: impl Iterator<Item = &'c Column>) -> String {
-    let columns = columns.map(|column| format!("{} {}", column.name, weir_functions::types::column(&column.field())));
-    columns.collect::<Vec<_>>().join(", ")
 }

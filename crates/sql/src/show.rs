@@ -17,7 +17,7 @@ use crate::error::{invalid, nearest};
 use crate::reference;
 use crate::relations::text::text;
 use crate::relations::{Column, Origin, Role, Table};
-use crate::syntax::{CreateTable, NamePattern, TableOption};
+use crate::syntax::{CreateTable, NamePattern, TableOption, quoted};
 use crate::tables::{Catalog, Entry};
 
 /// An optional LIKE filter on names.
@@ -154,11 +154,6 @@ fn notes(table: &Table, index: usize) -> String {
     let is_key = table.primary_key.contains(&index);
     let is_time = table.watermark.as_ref().is_some_and(|watermark| watermark.column == index);
     format!("{origin}{}{}", if is_key { ", primary key" } else { "" }, if is_time { ", event time" } else { "" })
-}
-
-/// Quotes an identifier.
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 /// Returns a table's CREATE TABLE statement, with LIKE and ALTER applied. `secret` returns the text to write for the value

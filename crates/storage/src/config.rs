@@ -70,6 +70,28 @@ pub fn configure(config: &StorageConfig) {
 }
 
 impl StorageConfig {
+    /// Rejects an endpoint with a path. A server would take that path for the bucket and the start of each object's name,
+    /// which leads out of a namespace's roots. An Azure emulator expects the account there.
+    ///
+    /// # Errors
+    /// `PERMISSION_DENIED`, which names the option.
+    pub fn check_endpoints(&self) -> Result<()> {
+        for (option, endpoint, account) in [
+            ("s3.endpoint", &self.s3_endpoint, None),
+            ("gcs.endpoint", &self.gcs_endpoint, None),
+            ("azure.endpoint", &self.azure_endpoint, self.azure_account.as_deref()),
+        ] {
+            let path = endpoint.as_deref().and_then(|url| url.trim_end_matches('/').splitn(4, '/').nth(3));
+            if path.is_some() && path != account {
+                let message = format!("option '{option}' cannot contain a path in a namespace with root directories");
+                return Err(Error::new(Code::PermissionDenied, message).with_hint(
+                    "Use the form http[s]://HOST[:PORT]. An Azure endpoint may end with the value of 'azure.account'.",
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the configuration of the process, completed from the environment and from files.
     pub(crate) fn of_process(provider: Provider) -> Result<Self> {
         Self::configured().resolve(provider, variable)

@@ -7,6 +7,7 @@ pub mod duckdb;
 pub mod external;
 pub mod functions;
 pub mod http_service;
+pub mod iceberg;
 pub mod issuer;
 pub mod kafka;
 pub mod kill;

@@ -8,6 +8,7 @@
 mod identity;
 mod option_spec;
 mod properties;
+mod secrets;
 pub mod settings;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use crate::time::Millis;
 pub use identity::{Dataset, RECORDED_IDENTITY, TableIdentities, TableIdentity, TableRelation};
 pub use option_spec::{OptionKind, OptionSpec};
 pub use properties::{LegacyOptions, OptionEffect, Replay, SinkStorage};
+pub use secrets::{MASK, SECRET, has_url_credentials, is_secret_key};
 
 /// Describes a connector and its tables for planning. All methods are pure: they use no files, sockets or clocks.
 pub trait Connector: Send + Sync {
@@ -160,6 +162,11 @@ pub trait Connector: Send + Sync {
     /// Returns whether two tables with different identities may read some of the same data if their server is the same,
     /// because their options are patterns.
     fn may_overlap(&self, _table: &ConnectorSpec, _other: &ConnectorSpec) -> bool {
+        false
+    }
+
+    /// Returns whether a [catalog](Descriptor::catalog) stores an option with its table, as opposed to a place or a login.
+    fn is_stored_in_catalog(&self, _key: &str) -> bool {
         false
     }
 
@@ -320,6 +327,9 @@ pub struct Descriptor {
     pub queries_database: bool,
     /// Whether a table is a set of files, which a batch job can replace as a whole.
     pub has_files: bool,
+    /// The options with which a table is found in a catalog that stores its definition. Weir creates such a table if a job
+    /// writes it.
+    pub catalog: Option<CatalogOptions>,
     /// Whether a table that is declared without columns gets those of a sample of its data.
     pub infers_columns: bool,
     /// The hint for a sink that is given updates and accepts only inserts, if the general one does not apply.
@@ -356,6 +366,22 @@ pub struct Descriptor {
     pub is_materialized: bool,
 }
 
+/// The keys of the options that describe a table in a catalog.
+#[derive(Clone, Copy, Debug)]
+pub struct CatalogOptions {
+    /// The catalog, which `CREATE CATALOG` names.
+    pub catalog: &'static str,
+    /// The database. It defaults to that of the declared name.
+    pub database: &'static str,
+    /// The table. It defaults to the declared name.
+    pub table: &'static str,
+    /// The beginning of the options that the catalog stores and the connector does not know.
+    pub property_prefix: &'static str,
+}
+
+/// The option that has the items of `PARTITIONED BY` for [`Partitions::Transforms`].
+pub const PARTITIONED_BY: &str = "partitioned-by";
+
 /// The meaning of `PARTITIONED BY` for a connector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Partitions {
@@ -367,6 +393,8 @@ pub enum Partitions {
     /// Rows are stored in directories named after the values of the partition columns. The connector sees these as
     /// metadata columns; see [`crate::partition`].
     Folders,
+    /// The connector derives partitions from columns that it also stores, as the option [`PARTITIONED_BY`] specifies.
+    Transforms,
 }
 
 impl Descriptor {
@@ -385,6 +413,7 @@ impl Descriptor {
             queries_by_key: false,
             queries_database: false,
             has_files: false,
+            catalog: None,
             infers_columns: false,
             upsert_hint: None,
             needs_time_zone: false,
@@ -403,6 +432,11 @@ impl Descriptor {
             is_internal: false,
             is_materialized: false,
         }
+    }
+
+    /// Returns whether a batch job publishes its rows at once, and can replace those that the table has.
+    pub fn can_overwrite(&self) -> bool {
+        self.has_files || self.catalog.is_some()
     }
 
     /// Returns all table options, including format options. An option that several formats share is listed once.
@@ -536,65 +570,6 @@ impl Refusal {
     }
 }
 
-/// The prefix of an option value that refers to a secret stored elsewhere.
-pub const SECRET: &str = "secret:";
-
-/// The placeholder that is displayed instead of a secret.
-pub const MASK: &str = "******";
-
-/// Substrings that mark an option key as secret for any connector. They include those that Flink masks.
-const SECRET_KEY_PARTS: [&str; 20] = [
-    "password",
-    "secret",
-    "fs.azure.account.key",
-    "apikey",
-    "api-key",
-    "auth-params",
-    "service-key",
-    "token",
-    "basic-auth",
-    "credentials",
-    "jaas.config",
-    "http-headers",
-    "private-key",
-    "private.key",
-    "api.key",
-    "basic.auth",
-    "keystore.key",
-    "key.pem",
-    "passphrase",
-    "authorization",
-];
-
-/// Returns whether an option's key suggests that its value is a secret.
-pub fn is_secret_key(key: &str) -> bool {
-    let lower = key.to_lowercase();
-    SECRET_KEY_PARTS.iter().any(|part| lower.contains(part))
-}
-
-/// Returns whether an option's value contains a URL that may carry credentials.
-///
-/// A query string or a login without a scheme counts only in URL options. Paths and topic patterns can contain the same
-/// characters, and must stay visible because restores compare them.
-pub fn has_url_credentials(key: &str, value: &str) -> bool {
-    let key = key.to_lowercase();
-    let is_url = ["url", "urls", "uri", "endpoint"].iter().any(|suffix| key.ends_with(suffix));
-    let has_bare_login = |address: &str| address.split_once('@').is_some_and(|(login, _)| !login.contains("://"));
-    // The path of a webhook, such as those of Slack, Teams and Discord, is its password.
-    let is_webhook = value.starts_with("http") && value.contains("hook");
-    has_login(value)
-        || (is_url && (is_webhook || value.contains(['?', '#', '=']) || value.split(',').any(has_bare_login)))
-}
-
-/// Returns whether `value` contains a URL with credentials, such as `https://name:password@host`. This is common for
-/// schema registries.
-fn has_login(value: &str) -> bool {
-    value.split("://").skip(1).filter_map(|rest| rest.split_once('@')).any(|(before, _)| {
-        // A password may contain slashes, so a colon before the first slash does not always introduce a port.
-        before.split_once('/').is_none_or(|(authority, _)| authority.contains(':'))
-    })
-}
-
 /// The name of Debezium's JSON changelog format.
 pub const DEBEZIUM_JSON: &str = "debezium-json";
 
@@ -654,19 +629,5 @@ mod tests {
         assert_eq!([found("fields..share"), found("other")], [None, None]);
         assert_eq!(found(LATE_ROWS_TABLE), Some(LATE_ROWS_TABLE), "every source has it");
         assert_eq!((ticks.to_string(), ticks), ("ticks".to_owned(), ConnectorKind::new(&Ticks)));
-    }
-
-    #[test]
-    fn credentials_are_found_in_urls_but_not_in_paths_topics_or_brokers() {
-        assert!(is_secret_key("properties.basic.auth.user.info"));
-        for value in
-            ["u:p@host:1", "a:1,u:p@b", "http://host?access_token=p", "http://host#p", "https://hooks.example/p"]
-        {
-            assert!(has_url_credentials("avro-confluent.url", value), "{value}");
-            for key in ["path", "topic", "topic-pattern", "properties.bootstrap.servers"] {
-                assert!(!has_url_credentials(key, value), "{key}: {value}");
-            }
-        }
-        assert!(!has_url_credentials("avro-confluent.url", "http://a:1,https://b/c@d"));
     }
 }

@@ -202,6 +202,8 @@ pub enum Facts {
         /// Whether Weir copies the table again by itself.
         is_automatic: bool,
     },
+    /// With a retryable code: output that does not expire is not committed yet, so its job may take further checkpoints.
+    CommitDeferred,
     /// With [`Code::InvalidSql`] and [`Code::Unsupported`]: the position of the error in the script.
     Position {
         /// The 1-based line number.

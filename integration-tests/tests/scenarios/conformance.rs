@@ -43,6 +43,7 @@ suite! {
     upsert_kafka_source_conforms: Subject::Source(Source::UpsertKafka) => ["upsert-kafka"],
     postgres_cdc_source_conforms: Subject::Source(Source::PostgresCdc) => ["postgres-cdc"],
     mysql_cdc_source_conforms: Subject::Source(Source::MySqlCdc) => ["mysql-cdc"],
+    iceberg_source_conforms: Subject::Source(Source::Iceberg) => ["iceberg"],
     postgres_scan_conforms: Subject::Bounded(BoundedSource::PostgresScan) => ["jdbc"],
     mysql_scan_conforms: Subject::Bounded(BoundedSource::MySqlScan) => ["jdbc"],
     datagen_source_conforms: Subject::Bounded(BoundedSource::Datagen) => ["datagen", "print", "blackhole"],
@@ -56,6 +57,8 @@ suite! {
     postgres_sink_conforms: Subject::Sink(Sink::Postgres, SinkMode::Append, Delivery::ExactlyOnce) => ["jdbc"],
     postgres_upsert_sink_conforms: Subject::Sink(Sink::Postgres, SinkMode::Upsert, Delivery::AtLeastOnce) => ["jdbc"],
     mysql_sink_conforms: Subject::Sink(Sink::MySql, SinkMode::Upsert, Delivery::ExactlyOnce) => ["jdbc"],
+    iceberg_sink_conforms: Subject::Sink(Sink::Iceberg, SinkMode::Append, Delivery::ExactlyOnce) => ["iceberg"],
+    iceberg_upsert_sink_conforms: Subject::Sink(Sink::Iceberg, SinkMode::Upsert, Delivery::ExactlyOnce) => ["iceberg"],
     // These names share one implementation.
     search_sink_conforms: Subject::Sink(Sink::Search, SinkMode::Upsert, Delivery::AtLeastOnce)
         => ["opensearch-2", "opensearch", "elasticsearch-6", "elasticsearch-7", "elasticsearch-8"],

@@ -38,7 +38,7 @@ fn fixed_seeds_include_every_connector_operation_and_kind_of_input() {
     let mut absent: BTreeSet<String> = (0..500).flat_map(features).collect();
     FIXED_SEEDS.into_iter().flat_map(features).for_each(|feature| _ = absent.remove(&feature));
     // These servers take long to start, and other tests of the suite use them.
-    let is_costly = |feature: &str| ["=Bucket", "=Search"].iter().any(|value| feature.ends_with(value));
+    let is_costly = |feature: &str| ["=Bucket", "=Search", "=Iceberg"].iter().any(|value| feature.ends_with(value));
     absent.retain(|feature| kinds.iter().any(|kind| feature.starts_with(kind)) && !is_costly(feature));
     assert!(absent.is_empty(), "add seeds with {absent:?}; `cargo xtask scenarios --with FEATURE` finds some");
 }
@@ -226,6 +226,15 @@ fn tables_stay_right_under_quotas_and_in_a_replaced_store() {
     let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0, 9]},
         "setup": {"source": "Directory", "operation": "Group", "sink_mode": "Upsert", "sink": "Postgres", "materialized": "Yes"},
         "steps": ["RotateSavepoints", {"EditGroup": "AllTaskManagers"}, "LimitMemory", "ReplaceStore"]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
+fn a_captured_database_is_replicated_beside_its_job() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [0]},
+        "setup": {"source": "PostgresCdc", "operation": "Group", "sink_mode": "Upsert"},
+        "steps": [{"Replicate": "AllTaskManagers"}]}"#;
     run_script(&servers, script);
 }
 

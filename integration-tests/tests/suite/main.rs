@@ -6,6 +6,7 @@ mod access;
 mod commands;
 mod dbt;
 mod failures;
+mod iceberg;
 mod jdbc;
 mod jobmanagers;
 mod manual;

@@ -216,6 +216,13 @@ fn the_guide_to_webhooks_works_as_printed() {
 }
 
 #[test]
+fn the_guide_to_iceberg_works_as_printed() {
+    if let Some(shell) = Shell::new().with_programs_of("pyiceberg") {
+        shell.follow("docs/guides/iceberg.md");
+    }
+}
+
+#[test]
 fn the_guide_to_postgres_works_as_printed() {
     let Some(shell) = Shell::new().with_programs_of("postgres") else { return };
     let Some(server) = DatabaseServer::start(Product::Postgres) else { return };

@@ -106,7 +106,7 @@ impl AccessScope {
             self.restrict_hosts(table);
             self.lend_identity(table);
             secrets::place(table, &self.namespace, self.secrets_dir.as_deref().and_then(Path::to_str));
-            if bounds::paths(table).next().is_some() && self.is_bounded()? {
+            if bounds::has_files(table) && self.is_bounded()? {
                 self.bounds.impose(table);
                 with_paths.push(table.clone());
             }
@@ -149,6 +149,7 @@ impl AccessScope {
             None => return,
             Some(IdentityUse::Bucket) => !self.bounds.is_everywhere(),
             Some(IdentityUse::Login) => !self.hosts.is_empty(),
+            Some(IdentityUse::BucketAndLogin) => !self.bounds.is_everywhere() && !self.hosts.is_empty(),
         };
         if let Some(identity) = &self.cloud_identity
             && (is_restricted || self.caller.rights.is_admin())

@@ -8,6 +8,7 @@ use weir_coordination::diagnosis::{Diagnosis, FindingKind};
 use weir_coordination::metadata::{JobRecord, SnapshotEntry, State};
 use weir_metadata_proto::client as to_client;
 use weir_proto::pb::client::v1 as pb;
+use weir_types::error::Facts;
 use weir_types::graph::OperatorSpec;
 use weir_types::ids::{JobId, Parallelism, SnapshotId, SubtaskId, SubtaskIndex};
 use weir_types::job::{JobChange, JobFailure, JobState};
@@ -101,11 +102,13 @@ fn output_wait(cx: &Context, record: &JobRecord) -> String {
     let mut wait =
         if commits || is_stopped { "its output to be committed" } else { "its open transactions to be aborted" }
             .to_owned();
-    if record.state == JobState::Running && record.output.ending.is_none() {
+    let error = cx.core().output_error(&record.id).map(|error| error.clone().without_record_data());
+    let is_deferred = error.as_ref().is_some_and(|error| error.facts.as_deref() == Some(&Facts::CommitDeferred));
+    if record.state == JobState::Running && record.output.ending.is_none() && !is_deferred {
         wait += ", which pauses its checkpoints";
     }
     // Every viewer sees this text.
-    match cx.core().output_error(&record.id).map(|error| error.clone().without_record_data()) {
+    match error {
         Some(error) => format!("{wait}: {}", error.detail.as_deref().unwrap_or(&error.message)),
         None => wait,
     }

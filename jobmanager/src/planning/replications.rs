@@ -8,7 +8,7 @@ use weir_connector_control::replication::{
     updated_tables,
 };
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS, URL};
+use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS};
 use weir_connector_kinds::replication::{Discovery, PlannedTypes, Replication, TargetKind, endpoints};
 use weir_coordination::metadata::JobRecord;
 use weir_sql::{FileSchemas, PlanContext, PlanStep};
@@ -46,7 +46,10 @@ pub(super) async fn prepare(
     let Some(mut replication) = Replication::of(graph) else { return Ok(Vec::new()) };
     let (source, target) = endpoints(graph)?;
     // The objects of another target are not this plan's.
-    let has_same_target = |old: &&JobGraph| endpoints(old).is_ok_and(|(_, other)| other.text(URL) == target.text(URL));
+    let place = replication.discovery.target.place_options();
+    let has_same_target = |old: &&JobGraph| {
+        endpoints(old).is_ok_and(|(_, other)| place.iter().all(|key| other.text(key) == target.text(key)))
+    };
     let old_graph = old.filter(has_same_target);
     let old = old_graph.and_then(Replication::of).filter(|old| old.target_pattern == replication.target_pattern);
     replication.prefilled = old.as_ref().map(|old| old.prefilled.clone()).unwrap_or_default();

@@ -61,3 +61,13 @@ pub(crate) fn withdraw_consent(graph: &mut JobGraph) {
     graph.options.other.remove(IGNORE_LOST_OUTPUT);
     graph.options.event_time.reset_ahead_ms = None;
 }
+
+/// Returns the job name for a query, which is the beginning of its text.
+pub(super) fn title(query: &str) -> String {
+    const TITLE_CHARACTERS: usize = 40;
+    let words = query.split_whitespace().collect::<Vec<_>>().join(" ");
+    match words.char_indices().nth(TITLE_CHARACTERS) {
+        Some((end, _)) => format!("{}…", &words[..end]),
+        None => words,
+    }
+}

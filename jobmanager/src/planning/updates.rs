@@ -113,6 +113,9 @@ impl NewScript {
             planned.file_schemas = schemas;
         }
         stored::check_unmasked(request.options.iter(), &graph)?;
+        if !order.request.plan_only {
+            Box::pin(planner.prepare_catalogs(&order.scope, &planned.catalog_changes, Some(&graph), false)).await?;
+        }
         Ok(Self {
             sql: stored::shown_script(std::iter::empty(), request.sql.clone()),
             graph,

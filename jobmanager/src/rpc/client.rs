@@ -291,9 +291,8 @@ impl Client for Service {
     async fn cut_over(&self, request: Request<pb::CutOverRequest>) -> Result<Response<pb::Cutover>, Status> {
         let (call_context, request) = visited(request)?;
         self.leader.events().await.map_err(status)?;
-        let node = self.planner.node();
-        let caller = call_context.caller.clone();
-        let run = |request| async move { super::cutover::run(&node, &caller, request).await };
+        let (statements, context) = (self.statements.clone(), call_context.clone());
+        let run = move |request| async move { super::cutover::run(&statements, &context, request).await };
         reply(self.authorizer.pass(&call_context, request, run).await)
     }
 

@@ -38,15 +38,16 @@ impl Statements {
         let namespace = or_default(submission.namespace.clone());
         let session = submission.session.get_or_insert_default();
         let own = Session::try_from(session.clone())?;
-        let (names, write_log) = self.node.read(|Machine(state)| {
-            (has_path.then(|| catalogue_names(state, &namespace, &own)), new_write_log(state, &namespace))
-        });
+        let (names, write_log) = self
+            .node
+            .read(|Machine(state)| (catalogue_names(state, &namespace, &own), new_write_log(state, &namespace)));
         let sql = std::mem::take(&mut submission.sql);
         let resolve = move || {
-            let (sql, database) = match names {
-                Some(names) => names.with_search_path(&sql, &namespace, &search_path)?,
-                None => (sql, own.database),
-            };
+            let (sql, database) =
+                if has_path { names.with_search_path(&sql, &namespace, &search_path)? } else { (sql, own.database) };
+            if names.creates_external_table(&sql, &database) {
+                return Ok((sql, database));
+            }
             Ok((weir_sql::writable_table(&sql, &write_log)?.unwrap_or(sql), database))
         };
         (submission.sql, session.database) = self.planner.run(&submission.owner, resolve).await?;

@@ -119,6 +119,10 @@ impl Statements {
         if planned.graph.is_some() && !planned.is_explain && !planned.is_query {
             Box::pin(self.resolve_session_restore(&call_context, &mut planned, &mut submission)).await?;
         }
+        if planned.graph.is_none() && !planned.is_explain {
+            let changed = Box::pin(self.planner.prepare_catalogs(&reach, &planned.catalog_changes, None, true)).await;
+            self.authorizer.audit_denial(&call_context, &subject, changed).await?;
+        }
         Box::pin(self.change_catalogue(&call_context, &submission, &mut planned)).await?;
         let explained = if planned.is_explain { planned.explain.as_str() } else { "" };
         let done = pb::StatementDone {

@@ -1,11 +1,13 @@
 //! Plans the queries of `weir resync --check`.
 
 use weir_access::Caller;
+use weir_connector_kinds::replication::Replication;
 use weir_coordination::update::{checked_targets, target_query};
 use weir_proto::pb::client::v1 as pb;
 use weir_raft_log::Node;
 use weir_sql::Planned;
 use weir_types::Result;
+use weir_types::graph::OperatorSpec;
 
 use crate::cluster::metadata::Machine;
 
@@ -37,7 +39,15 @@ pub(super) fn plan_target_query(
     } else {
         let client = weir_connector_kinds::to_client(&submission.client);
         let mut graph = target_query(&graph, &query.table, query.is_stored, client)?;
-        weir_connector_kinds::replication::Replication::remove_from(&mut graph.options);
+        if Replication::is_in(&graph) {
+            // The digest of a cutover has no keys, so the counts of a table without a key must retract their old values.
+            for operator in &mut graph.operators {
+                if let OperatorSpec::GroupAggregate(counts) = &mut operator.spec {
+                    counts.update_before = true;
+                }
+            }
+        }
+        Replication::remove_from(&mut graph.options);
         planned.graph = Some(graph);
     }
     Ok(planned)

@@ -8,3 +8,4 @@ pub(crate) mod output;
 pub(crate) mod renewal;
 pub(crate) mod schemas;
 pub(crate) mod sources;
+pub(crate) mod tags;

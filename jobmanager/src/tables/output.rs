@@ -10,6 +10,7 @@ use weir_connector_control::overwrites::JobOverwrites;
 use weir_connector_control::{OutputCommitter, of};
 use weir_coordination::metadata::{JobRecord, Output, UpdateState};
 use weir_store_client::StoreClient;
+use weir_types::error::Facts;
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::{Attempt, JobId, OperatorUid};
 use weir_types::output::{CommittedSink, OutputTarget, Settlement};
@@ -285,7 +286,9 @@ fn combine(results: Vec<Result<()>>) -> Result<()> {
         );
         first.with_detail(detail)
     };
-    others.into_iter().next().or_else(|| losses.into_iter().reduce(merge)).map_or(Ok(()), Err)
+    // A deferred commit must not hide a failure, during which checkpoints have to pause.
+    let first = others.into_iter().min_by_key(|error| error.facts.as_deref() == Some(&Facts::CommitDeferred));
+    first.or_else(|| losses.into_iter().reduce(merge)).map_or(Ok(()), Err)
 }
 
 fn connector(store: &StoreClient, sink: &CommittedSink) -> Result<Arc<dyn OutputCommitter>> {

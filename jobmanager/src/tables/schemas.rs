@@ -44,6 +44,10 @@ impl FileSampler {
             let found = tokio::time::timeout_at(deadline.into(), Box::pin(discover(&table, &discovery, &[]))).await;
             return found.map_err(is_late)??.into_schema().map(Arc::new);
         }
+        if let Some(catalog) = weir_connector_control::of(&self.store, table.kind).catalog {
+            let read = tokio::time::timeout_at(deadline.into(), catalog.describe(&table)).await;
+            return read.map_err(is_late)?.map(Arc::new);
+        }
         if table.kind.descriptor().queries_database {
             let read = tokio::time::timeout_at(deadline.into(), Box::pin(catalog::read(&table))).await;
             return read.map_err(is_late)?.map(Arc::new);

@@ -13,10 +13,12 @@ use weir_types::deployment::SplitAssignment;
 use weir_types::graph::{JobGraph, OperatorSpec};
 use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::job::JobState;
-use weir_types::snapshot::{OperatorSnapshot, SourcePositions, SplitPosition};
+use weir_types::snapshot::{OperatorSnapshot, SnapshotKind, SourcePositions, SplitPosition};
 use weir_types::time::Millis;
 use weir_types::update::ShadowRole;
 use weir_types::{Code, Error, Result};
+
+use super::tags;
 
 /// Finds the splits of all sources of a new job, which may resume from a snapshot. Also returns the connectors' warnings.
 pub(crate) async fn enumerate(
@@ -141,7 +143,7 @@ pub(crate) async fn look_again(
 }
 
 /// Groups the sources of a job by connector, for the connectors that have the capability that `select` returns.
-fn by_connector<'a, C>(
+pub(super) fn by_connector<'a, C>(
     store: &StoreClient,
     job: &'a JobRecord,
     select: fn(Capabilities) -> Option<C>,
@@ -206,6 +208,7 @@ pub(crate) async fn keep_positions(store: &StoreClient, job: &JobRecord, entry: 
             tracing::warn!(snapshot = %entry.id, code = %error.code, %error, "could not advance the reader groups");
         }
     }
+    tags::keep_input(store, job, entry).await;
 }
 
 /// Releases the data that was retained for a failed snapshot.
@@ -229,6 +232,9 @@ pub(crate) async fn drop_pins(store: &StoreClient, job: &JobRecord, snapshot: &S
     }
     for connector in pinners(store) {
         connector.release_former_sources(job, snapshot).await?;
+    }
+    if snapshot.kind == SnapshotKind::Savepoint {
+        tags::release(store, job, snapshot.id.as_str()).await;
     }
     Ok(())
 }
@@ -259,4 +265,5 @@ pub(crate) async fn delete_groups(store: &StoreClient, job: &JobRecord) {
     for (connector, sources) in by_connector(store, job, |connector| connector.pins) {
         connector.release_job(&sources).await;
     }
+    tags::release_job(store, job).await;
 }

@@ -236,9 +236,10 @@ class Client:
         report_warnings(update)
         return JobUpdate.from_json(update)
 
-    def cutover(self, job: Job | str, *, plan_only: bool = False) -> Cutover:
+    def cutover(self, job: Job | str, *, plan_only: bool = False, skip_comparison: bool = False) -> Cutover:
         """Gives the targets of a replicated database the indexes and sequences of its source."""
-        return Cutover.from_json(self._control(job, "cutover", {"plan_only": plan_only}, None))
+        body = {"plan_only": plan_only, "skip_comparison": skip_comparison}
+        return Cutover.from_json(self._control(job, "cutover", body, None))
 
     def wait_for_update(self, job: Job | str, *, timeout: float | None = None) -> JobUpdate:
         """Waits until the latest update of a job has completed.

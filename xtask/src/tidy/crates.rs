@@ -15,7 +15,7 @@ use crate::run;
 const FEATURES: &str = "weir-features";
 
 /// Which of the workspace's own crates each one may link. Lower layers first; binaries never link each other.
-const MAY_LINK: [(&str, &[&str]); 47] = [
+const MAY_LINK: [(&str, &[&str]); 48] = [
     (FEATURES, &[]),
     ("weir-time-zones", &[FEATURES]),
     ("weir-sorted-runs", &[FEATURES]),
@@ -77,8 +77,23 @@ const MAY_LINK: [(&str, &[&str]); 47] = [
         &["weir-types", "weir-net", "weir-access", "weir-durable", "weir-proto", "weir-service", "weir-store-client"],
     ),
     (
+        "weir-iceberg",
+        &[
+            "weir-types",
+            "weir-connector-kinds",
+            "weir-database-client",
+            "weir-durable",
+            "weir-formats",
+            "weir-net",
+            "weir-sorted-runs",
+            "weir-storage",
+            "weir-tls-client",
+        ],
+    ),
+    (
         "weir-connector-control",
         &[
+            "weir-iceberg",
             "weir-formats",
             "weir-database-client",
             "weir-types",
@@ -95,6 +110,7 @@ const MAY_LINK: [(&str, &[&str]); 47] = [
     (
         "weir-connectors",
         &[
+            "weir-iceberg",
             "weir-formats",
             "weir-database-client",
             "weir-types",

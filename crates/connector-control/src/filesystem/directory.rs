@@ -108,29 +108,10 @@ pub(super) fn storage_of(table: &ConnectorSpec) -> Result<Storage> {
         let options = secrets::resolved(&table)?.options;
         let config = StorageConfig::from_options(options.iter().map(|(key, value)| (key.as_str(), value.as_str())));
         if has_roots {
-            check_endpoints(&config)?;
+            config.check_endpoints()?;
         }
         Ok(config)
     }))
-}
-
-/// Rejects an endpoint with a path. A server would take that path for the bucket and the start of each object's name,
-/// which leads out of the roots. An Azure emulator expects the account there.
-fn check_endpoints(config: &StorageConfig) -> Result<()> {
-    for (option, endpoint, account) in [
-        ("s3.endpoint", &config.s3_endpoint, None),
-        ("gcs.endpoint", &config.gcs_endpoint, None),
-        ("azure.endpoint", &config.azure_endpoint, config.azure_account.as_deref()),
-    ] {
-        let path = endpoint.as_deref().and_then(|url| url.trim_end_matches('/').splitn(4, '/').nth(3));
-        if path.is_some() && path != account {
-            let message = format!("option '{option}' cannot contain a path in a namespace with root directories");
-            return Err(Error::new(Code::PermissionDenied, message).with_hint(
-                "Use the form http[s]://HOST[:PORT]. An Azure endpoint may end with the value of 'azure.account'.",
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Gives a sink's storage error a new message. A missing or existing file is reported as `IO`, because the user did not
@@ -158,7 +139,7 @@ mod tests {
         ] {
             let endpoint = format!("http://127.0.0.1:1{path}");
             let config = StorageConfig::from_options([(option, endpoint.as_str()), ("azure.account", "account")]);
-            assert_eq!(check_endpoints(&config).is_ok(), is_allowed, "{option} = {endpoint}");
+            assert_eq!(config.check_endpoints().is_ok(), is_allowed, "{option} = {endpoint}");
         }
     }
 }

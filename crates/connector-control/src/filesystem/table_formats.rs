@@ -176,8 +176,8 @@ fn unsupported(table: &Location, format: &str) -> Error {
     Error::new(Code::Unsupported, format!("{table} is a table in {format} format, which is not supported"))
         .with_detail("Its data files can contain rows that have been deleted or updated.")
         .with_hint(format!(
-            "Choose a path that excludes the table, or export it to plain files. To read all data files regardless, set \
-             '{IGNORE_TABLE_FORMATS}' = 'true' and a path such as '{}'.",
+            "Choose a path that excludes the table, export it to plain files, or use the iceberg connector if it is an Iceberg \
+             table. To read all data files regardless, set '{IGNORE_TABLE_FORMATS}' = 'true' and a path such as '{}'.",
             table.join("**/*.parquet")
         ))
 }

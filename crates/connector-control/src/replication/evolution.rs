@@ -12,6 +12,7 @@ use weir_connector_kinds::replication::{
     BEHAVIOR, ColumnHistory, ExistingRows, ROW_FILTER, ReplicatedColumn, ReplicatedTable, Replication, RetiredObject,
     SchemaChangeBehavior, TargetKind,
 };
+use weir_iceberg::ddl::can_widen;
 use weir_types::{Code, Error, Result};
 
 use super::continuity::{has_replaced_column, without_copy};
@@ -294,7 +295,7 @@ pub fn updated_tables(current: &Replication, source: &[ReplicatedTable]) -> Vec<
 }
 
 pub(super) fn follows_renames(current: &Replication) -> bool {
-    current.discovery.target != TargetKind::Topics && current.behavior != SchemaChangeBehavior::Ignore
+    matches!(current.discovery.target, TargetKind::Database(_)) && current.behavior != SchemaChangeBehavior::Ignore
 }
 
 /// Returns a table as the next plan has it, or `None` if its target must be created again.
@@ -302,6 +303,9 @@ fn continued(current: &Replication, old: &ReplicatedTable, new: &ReplicatedTable
     // A topic accepts any columns. The planner of the resync rejects another key.
     let fits = |before: &ReplicatedColumn, after: &ReplicatedColumn| match current.discovery.target {
         TargetKind::Topics => true,
+        TargetKind::Lake => {
+            can_widen(&before.target_type, &after.target_type) || can_widen(&after.target_type, &before.target_type)
+        }
         TargetKind::Database(dialect) => {
             let [before, after] = [before, after].map(|column| described(dialect, column));
             can_hold(&before, &after) || can_hold(&after, &before)

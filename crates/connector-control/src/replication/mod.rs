@@ -9,12 +9,14 @@ mod obstacles;
 mod ownership;
 mod source;
 mod target_database;
+mod target_lake;
+mod target_system;
 mod targets;
 mod triggers;
 mod types;
 mod user_types;
 
-pub use cutover::{CutoverStep, cut_over};
+pub use cutover::{CutoverStep, check_plan_is_current, cut_over, incomplete_targets};
 pub use discovery::{SourceTables, discover};
 pub use evolution::{Constraints, Evolution, evolve, updated_tables};
 pub use obstacles::{Obstacles, all_problems};

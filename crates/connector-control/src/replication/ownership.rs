@@ -24,7 +24,7 @@ impl OwnerMarks {
         Self { database: if has_schemas { format!("{host}:{port}/{database}") } else { format!("{host}:{port}") } }
     }
 
-    fn mark(&self, table: &ReplicatedTable) -> String {
+    pub(super) fn mark(&self, table: &ReplicatedTable) -> String {
         format!("{PREFIX}{}/{}", self.database, table.qualified_name())
     }
 

@@ -1,5 +1,6 @@
 //! The statements that create, alter and drop the tables of a replication's target.
 
+use async_trait::async_trait;
 use weir_connector_kinds::replication::{
     ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior,
 };
@@ -9,6 +10,7 @@ use weir_types::ids::truncated;
 use weir_types::{Code, Error, Result};
 
 use super::ownership::OwnerMarks;
+use super::target_system::TargetSystem;
 use super::types::{can_hold, definition, described, is_user_type, postgres_type};
 use super::user_types;
 use crate::jdbc::counted_rows;
@@ -56,105 +58,11 @@ impl TargetDatabase {
         })
     }
 
-    pub(super) fn close(self) {
-        self.session.close();
-    }
-
-    pub(super) fn take_warnings(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.warnings)
-    }
-
-    /// Rejects targets that the source's patterns select, whose copies would be copied without end.
-    pub(super) async fn check_outside_source(
-        &mut self,
-        other: &mut Session,
-        plan: &Replication,
-        names: &[String],
-    ) -> Result<()> {
-        let (server, schema) = match self.dialect {
-            Dialect::Postgres => (
-                "SELECT concat(extract(epoch FROM pg_postmaster_start_time()), current_database())",
-                "SELECT current_schema()",
-            ),
-            Dialect::MySql => ("SELECT CONCAT(@@hostname, @@port, @@datadir)", "SELECT DATABASE()"),
-        };
-        let is_same =
-            other.dialect() == self.dialect && other.strings(server).await? == self.session.strings(server).await?;
-        self.shares_types = is_same;
-        let default_schema = self.session.strings(schema).await?.concat();
-        let is_selected = plan.discovery.filter()?;
-        for name in names.iter().filter(|_| is_same) {
-            let TableName { schema, name: table } = self.dialect.parse_table(name)?;
-            if is_selected(schema.as_deref().unwrap_or(&default_schema), &table) {
-                return Err(Error::invalid(format!("the target {name} is among the tables that the job replicates"))
-                    .with_hint(
-                        "Write to another database or schema, for example with 'table-name' = 'copy.{table}'.",
-                    ));
-            }
-        }
-        Ok(())
-    }
-
     async fn describe(&mut self, name: &str) -> Result<Option<TableDescription>> {
         match self.session.describe(&self.dialect.parse_table(name)?).await {
             Err(error) if error.code == Code::NotFound => Ok(None),
             described => described.map(Some),
         }
-    }
-
-    /// Returns a string that changes if a table or a column is dropped and created again, or `None` if it does not exist.
-    /// MySQL has none for a column.
-    pub(super) async fn identity(&mut self, table: &str, column: Option<&str>) -> Result<Option<String>> {
-        let Some(found) = self.describe(table).await? else { return Ok(None) };
-        let literal = |text: &str| self.dialect.literal(text);
-        let query = match (self.dialect, column.map(|column| found.column(column))) {
-            (_, Some(Err(_))) => return Ok(None),
-            (Dialect::Postgres, None) => format!("SELECT {}::regclass::oid::text", literal(table)),
-            (Dialect::Postgres, Some(Ok(column))) => format!(
-                "SELECT concat(attrelid, '.', attnum) FROM pg_attribute WHERE attrelid = {}::regclass AND attname = {}",
-                literal(table),
-                literal(&column.name)
-            ),
-            (Dialect::MySql, None) => format!(
-                "SELECT CAST(CREATE_TIME AS CHAR) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-                found.name.schema.as_deref().map_or("DATABASE()".to_owned(), literal),
-                literal(&found.name.name)
-            ),
-            (Dialect::MySql, Some(Ok(column))) => return Ok(Some(column.type_name.clone())),
-        };
-        Ok(self.session.strings(&query).await?.pop())
-    }
-
-    /// Drops a retired object if it is the one that the job has written, and may be dropped. Returns whether it did.
-    pub(super) async fn drop_retired(&mut self, retired: &RetiredObject) -> Result<bool> {
-        let RetiredObject { target, column, droppable, .. } = retired;
-        if !self.behavior.drops()
-            || droppable.is_none()
-            || self.identity(target, column.as_deref()).await? != *droppable
-        {
-            return Ok(false);
-        }
-        let statement = match column {
-            Some(column) => format!("ALTER TABLE {target} DROP COLUMN {}", self.dialect.quote(column)),
-            None => format!("DROP TABLE {target}"),
-        };
-        self.try_execute(&statement).await
-    }
-
-    /// Lets a column that is no longer written be NULL.
-    pub(super) async fn make_optional(&mut self, table: &str, column: &str) -> Result<()> {
-        let existing = self.describe(table).await?;
-        let found = existing.as_ref().and_then(|existing| existing.column(column).ok());
-        let Some(found) = found.filter(|found| !found.is_nullable && !found.has_default) else { return Ok(()) };
-        let name = self.dialect.quote(&found.name);
-        let change = match self.dialect {
-            Dialect::Postgres => format!("ALTER COLUMN {name} DROP NOT NULL"),
-            Dialect::MySql => {
-                let collation = found.collation.as_ref().map(|name| format!("COLLATE {name}")).unwrap_or_default();
-                format!("MODIFY COLUMN {name} {} {collation} NULL", found.type_name)
-            }
-        };
-        self.session.execute(&format!("ALTER TABLE {table} {change}")).await
     }
 
     /// Returns whether a table is as good as a new one, as after an earlier attempt to prepare it.
@@ -168,41 +76,6 @@ impl TargetDatabase {
     async fn has_rows(&mut self, existing: &TableDescription) -> Result<bool> {
         let any_row = format!("SELECT '' FROM {} LIMIT 1", self.dialect.quote_table(&existing.name));
         Ok(!self.session.strings(&any_row).await?.is_empty())
-    }
-
-    /// Returns whether the target `name` exists and has a row.
-    pub(super) async fn has_any_row(&mut self, name: &str) -> Result<bool> {
-        let Some(existing) = self.describe(name).await? else { return Ok(false) };
-        self.has_rows(&existing).await
-    }
-
-    /// Returns whether the target `name`, which has the rows of `old`, has those of `new` once it is prepared.
-    pub(super) async fn can_continue(
-        &mut self,
-        name: &str,
-        old: &ReplicatedTable,
-        new: &ReplicatedTable,
-    ) -> Result<bool> {
-        let Some(existing) = self.describe(name).await? else { return Ok(false) };
-        for column in &new.columns {
-            let found = existing.column(&column.name).ok();
-            let former_name = new.history.former_names.get(&column.name).and_then(|names| names.first());
-            let is_fit = match (found, former_name) {
-                _ if old.column(&column.name).is_some() => found.is_some(),
-                // An earlier attempt may have renamed it.
-                (_, Some(former_name)) => found.is_some() != existing.column(former_name).is_ok(),
-                (Some(found), None) => {
-                    let quoted = self.dialect.quote(&found.name);
-                    let any_value = format!("SELECT '' FROM {name} WHERE NOT ({quoted} IS NULL) LIMIT 1");
-                    self.session.strings(&any_value).await?.is_empty()
-                }
-                (None, None) => true,
-            };
-            if !is_fit {
-                return Ok(false);
-            }
-        }
-        Ok(true)
     }
 
     /// Returns the definition of a new column of the target `name`. It has the source's type if the target has that.
@@ -223,88 +96,6 @@ impl TargetDatabase {
         Ok(definition(self.dialect, &column, table.key.contains(&column.name), &self.collation))
     }
 
-    /// Gives a built-in type to each column of the target `name` that has lost its user-defined type in the source.
-    pub(super) async fn release_user_types(
-        &mut self,
-        name: &str,
-        old: &ReplicatedTable,
-        new: &ReplicatedTable,
-    ) -> Result<()> {
-        for (column, user_type) in &old.user_types {
-            let is_kept = new.user_types.get(column).is_some_and(|later| later.name == user_type.name);
-            if is_kept || new.column(column).is_none() || self.behavior == SchemaChangeBehavior::Ignore {
-                continue;
-            }
-            let Some(existing) = self.describe(name).await? else { continue };
-            let Some(found) = existing.column(column).ok().filter(|found| is_user_type(found)) else { continue };
-            let quoted = self.dialect.quote(&found.name);
-            let change = format!("ALTER COLUMN {quoted} TYPE {}", postgres_type(found));
-            self.try_execute(&format!("ALTER TABLE {name} {change}")).await?;
-        }
-        Ok(())
-    }
-
-    /// Gives the enums of the target `name` the labels that they have in the source.
-    pub(super) async fn add_labels(&mut self, name: &str, table: &ReplicatedTable) -> Result<()> {
-        for (column, user_type) in table.user_types.iter().filter(|(_, user_type)| !user_type.labels.is_empty()) {
-            user_types::add_labels(&mut self.session, (name, column), user_type).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns whether Weir has created the target `name` for this table, and has not given it to another one since.
-    pub(super) async fn owns(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
-        self.marks.is_marked(&mut self.session, table, &self.dialect.parse_table(name)?).await
-    }
-
-    /// Prepares the target `name` for the first copy of a table, and returns whether it has rows already.
-    pub(super) async fn adopt(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
-        let Some(existing) = self.describe(name).await? else { return Ok(false) };
-        self.marks.remove_foreign(&mut self.session, table, &existing.name).await?;
-        match self.has_rows(&existing).await {
-            // A login that may only write cannot prune the target either.
-            Err(error) if error.code == Code::PermissionDenied => Ok(false),
-            has_rows => has_rows,
-        }
-    }
-
-    /// Gives a retired object the names that it has in `table`, whose target is `name`. Returns whether it has them now.
-    pub(super) async fn follow_rename(
-        &mut self,
-        retired: &RetiredObject,
-        table: &ReplicatedTable,
-        name: &str,
-    ) -> Result<bool> {
-        let Some(old) = &retired.renamed else { return Ok(false) };
-        if retired.column.is_none() && retired.target != name && self.describe(&retired.target).await?.is_some() {
-            if self.describe(name).await?.is_some() {
-                return Ok(false);
-            }
-            self.rename_table(&retired.target, name).await?;
-        }
-        let Some(existing) = self.describe(name).await? else { return Ok(false) };
-        if old.qualified_name() != table.qualified_name() && self.owns(old, name).await? {
-            self.session.execute(&self.marks.statement(self.dialect, table, name)).await?;
-        }
-        let mut renames = old.renamed_columns(table);
-        renames.retain(|(from, _)| retired.column.as_ref().is_none_or(|column| column == from));
-        for (from, to) in renames {
-            match (existing.column(from), existing.column(to)) {
-                (Ok(found), Err(_)) => {
-                    let [from, to] = [&*found.name, to].map(|column| self.dialect.quote(column));
-                    self.session.execute(&format!("ALTER TABLE {name} RENAME COLUMN {from} TO {to}")).await?;
-                }
-                (Ok(_), Ok(_)) => return Ok(false),
-                (Err(_), _) => {}
-            }
-        }
-        let key_types = |table: &ReplicatedTable| {
-            table.key.iter().map(|part| Some(table.column(part)?.target_type.clone())).collect::<Vec<_>>()
-        };
-        let has_key = self.describe(name).await?.is_some_and(|renamed| renamed.primary_key == table.key);
-        Ok(retired.column.is_some() || (has_key && key_types(old) == key_types(table)))
-    }
-
     async fn rename_table(&mut self, from: &str, to: &str) -> Result<()> {
         let dialect = self.dialect;
         self.create_schema_of(to).await?;
@@ -323,97 +114,6 @@ impl TargetDatabase {
             }
         }
         self.session.execute(&statements.join("; ")).await
-    }
-
-    /// Gives the target `name` the columns of a table. The `returning` objects have outdated rows.
-    pub(super) async fn prepare(
-        &mut self,
-        table: &ReplicatedTable,
-        name: &str,
-        returning: &[RetiredObject],
-    ) -> Result<()> {
-        let Some(existing) = self.describe(name).await? else { return self.create(table, name).await };
-        // An earlier attempt has created the target, and the source has changed the key since.
-        if existing.primary_key != table.key && self.owns(table, name).await? && !self.has_rows(&existing).await? {
-            self.session.execute(&format!("DROP TABLE {name}")).await?;
-            return self.create(table, name).await;
-        }
-        let retired = |column: Option<&str>| returning.iter().find(|retired| retired.is(name, column));
-        if let Some(retired) = retired(None)
-            && !self.is_unused(&existing, table).await?
-        {
-            self.set_aside(&existing, retired).await?;
-            return self.create(table, name).await;
-        }
-        for column in table.columns.iter().filter(|_| self.behavior != SchemaChangeBehavior::Ignore).collect::<Vec<_>>()
-        {
-            let is_key = table.key.contains(&column.name);
-            let wanted = described(self.dialect, column);
-            // In PostgreSQL, a column that differs in case is another one.
-            let found = existing
-                .column(&column.name)
-                .ok()
-                .filter(|found| found.name == column.name || table.column(&found.name).is_none());
-            match found {
-                Some(found) if can_hold(found, &wanted) => continue,
-                Some(found) if can_hold(&wanted, found) => {
-                    self.widen(name, &ReplicatedColumn { name: found.name.clone(), ..column.clone() }, is_key).await?;
-                    continue;
-                }
-                Some(found_column) => match retired(Some(&column.name)) {
-                    Some(retired) => self.set_aside(&existing, retired).await?,
-                    // Different rows could become equal, and the deletion of one would delete both.
-                    None if table.key.is_empty() && !is_user_type(found_column) => {
-                        let message = format!("the table has no key, and column {} has another type", column.name);
-                        return Err(Error::new(Code::FailedPrecondition, message)
-                            .with_hint(format!("Give the target's column the type {}.", column.target_type)));
-                    }
-                    // The owner of the target has chosen this type, and the sink checks whether it can write it.
-                    None => continue,
-                },
-                None => {}
-            }
-            let optional = ReplicatedTable { key: Vec::new(), ..table.clone() };
-            let added = self.new_column(&optional, column, name).await?;
-            self.session.execute(&format!("ALTER TABLE {name} ADD COLUMN {added}")).await?;
-        }
-        Ok(())
-    }
-
-    /// Gives the target `name` of a table without a key the index by which its sink finds equal rows.
-    pub(super) async fn index_rows(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
-        let Some(existing) = self.describe(name).await? else { return Ok(()) };
-        let dialect = self.dialect;
-        let columns = table.columns.iter().map(|column| existing.column(&column.name)).collect::<Result<Vec<_>>>()?;
-        let wanted = counted_rows::index(&existing, &columns);
-        let schema = existing.name.schema.as_deref().unwrap_or_default();
-        let [schema_text, table_text] = [schema, &existing.name.name].map(|name| dialect.literal(name));
-        let query = match dialect {
-            Dialect::Postgres => {
-                format!(
-                    "SELECT indexname FROM pg_indexes WHERE schemaname = {schema_text} AND tablename = {table_text}"
-                )
-            }
-            Dialect::MySql => format!(
-                "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS
-                 WHERE TABLE_SCHEMA = {schema_text} AND TABLE_NAME = {table_text}"
-            ),
-        };
-        let found = self.session.strings(&query).await?;
-        let is_outdated = |index: &&String| {
-            index.starts_with(counted_rows::INDEX_PREFIX) && wanted.as_ref().is_none_or(|(name, _)| name != *index)
-        };
-        for index in found.iter().filter(is_outdated) {
-            let statement = match dialect {
-                Dialect::Postgres => format!("DROP INDEX {}", dialect.quote_table(&TableName::new(schema, index))),
-                Dialect::MySql => format!("DROP INDEX {} ON {name}", dialect.quote(index)),
-            };
-            self.session.execute(&statement).await?;
-        }
-        match wanted.filter(|(index, _)| !found.contains(index)) {
-            Some((index, definition)) => self.session.execute(&format!("CREATE INDEX {index} ON {definition}")).await,
-            None => Ok(()),
-        }
     }
 
     async fn create_schema_of(&mut self, name: &str) -> Result<()> {
@@ -509,6 +209,275 @@ impl TargetDatabase {
                 Ok(false)
             }
             executed => executed.map(|()| true),
+        }
+    }
+}
+#[async_trait]
+impl TargetSystem for TargetDatabase {
+    fn close(self: Box<Self>) {
+        self.session.close();
+    }
+
+    fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    async fn check_outside_source(&mut self, other: &mut Session, plan: &Replication, names: &[String]) -> Result<()> {
+        let (server, schema) = match self.dialect {
+            Dialect::Postgres => (
+                "SELECT concat(extract(epoch FROM pg_postmaster_start_time()), current_database())",
+                "SELECT current_schema()",
+            ),
+            Dialect::MySql => ("SELECT CONCAT(@@hostname, @@port, @@datadir)", "SELECT DATABASE()"),
+        };
+        let is_same =
+            other.dialect() == self.dialect && other.strings(server).await? == self.session.strings(server).await?;
+        self.shares_types = is_same;
+        let default_schema = self.session.strings(schema).await?.concat();
+        let is_selected = plan.discovery.filter()?;
+        for name in names.iter().filter(|_| is_same) {
+            let TableName { schema, name: table } = self.dialect.parse_table(name)?;
+            if is_selected(schema.as_deref().unwrap_or(&default_schema), &table) {
+                return Err(Error::invalid(format!("the target {name} is among the tables that the job replicates"))
+                    .with_hint(
+                        "Write to another database or schema, for example with 'table-name' = 'copy.{table}'.",
+                    ));
+            }
+        }
+        Ok(())
+    }
+
+    async fn identity(&mut self, table: &str, column: Option<&str>) -> Result<Option<String>> {
+        let Some(found) = self.describe(table).await? else { return Ok(None) };
+        let literal = |text: &str| self.dialect.literal(text);
+        let query = match (self.dialect, column.map(|column| found.column(column))) {
+            (_, Some(Err(_))) => return Ok(None),
+            (Dialect::Postgres, None) => format!("SELECT {}::regclass::oid::text", literal(table)),
+            (Dialect::Postgres, Some(Ok(column))) => format!(
+                "SELECT concat(attrelid, '.', attnum) FROM pg_attribute WHERE attrelid = {}::regclass AND attname = {}",
+                literal(table),
+                literal(&column.name)
+            ),
+            (Dialect::MySql, None) => format!(
+                "SELECT CAST(CREATE_TIME AS CHAR) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+                found.name.schema.as_deref().map_or("DATABASE()".to_owned(), literal),
+                literal(&found.name.name)
+            ),
+            (Dialect::MySql, Some(Ok(column))) => return Ok(Some(column.type_name.clone())),
+        };
+        Ok(self.session.strings(&query).await?.pop())
+    }
+
+    async fn drop_retired(&mut self, retired: &RetiredObject) -> Result<bool> {
+        let RetiredObject { target, column, droppable, .. } = retired;
+        if !self.behavior.drops()
+            || droppable.is_none()
+            || self.identity(target, column.as_deref()).await? != *droppable
+        {
+            return Ok(false);
+        }
+        let statement = match column {
+            Some(column) => format!("ALTER TABLE {target} DROP COLUMN {}", self.dialect.quote(column)),
+            None => format!("DROP TABLE {target}"),
+        };
+        self.try_execute(&statement).await
+    }
+
+    async fn make_optional(&mut self, table: &str, column: &str) -> Result<()> {
+        let existing = self.describe(table).await?;
+        let found = existing.as_ref().and_then(|existing| existing.column(column).ok());
+        let Some(found) = found.filter(|found| !found.is_nullable && !found.has_default) else { return Ok(()) };
+        let name = self.dialect.quote(&found.name);
+        let change = match self.dialect {
+            Dialect::Postgres => format!("ALTER COLUMN {name} DROP NOT NULL"),
+            Dialect::MySql => {
+                let collation = found.collation.as_ref().map(|name| format!("COLLATE {name}")).unwrap_or_default();
+                format!("MODIFY COLUMN {name} {} {collation} NULL", found.type_name)
+            }
+        };
+        self.session.execute(&format!("ALTER TABLE {table} {change}")).await
+    }
+
+    async fn has_any_row(&mut self, name: &str) -> Result<bool> {
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        self.has_rows(&existing).await
+    }
+
+    async fn can_continue(&mut self, name: &str, old: &ReplicatedTable, new: &ReplicatedTable) -> Result<bool> {
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        for column in &new.columns {
+            let found = existing.column(&column.name).ok();
+            let former_name = new.history.former_names.get(&column.name).and_then(|names| names.first());
+            let is_fit = match (found, former_name) {
+                _ if old.column(&column.name).is_some() => found.is_some(),
+                // An earlier attempt may have renamed it.
+                (_, Some(former_name)) => found.is_some() != existing.column(former_name).is_ok(),
+                (Some(found), None) => {
+                    let quoted = self.dialect.quote(&found.name);
+                    let any_value = format!("SELECT '' FROM {name} WHERE NOT ({quoted} IS NULL) LIMIT 1");
+                    self.session.strings(&any_value).await?.is_empty()
+                }
+                (None, None) => true,
+            };
+            if !is_fit {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn release_user_types(&mut self, name: &str, old: &ReplicatedTable, new: &ReplicatedTable) -> Result<()> {
+        for (column, user_type) in &old.user_types {
+            let is_kept = new.user_types.get(column).is_some_and(|later| later.name == user_type.name);
+            if is_kept || new.column(column).is_none() || self.behavior == SchemaChangeBehavior::Ignore {
+                continue;
+            }
+            let Some(existing) = self.describe(name).await? else { continue };
+            let Some(found) = existing.column(column).ok().filter(|found| is_user_type(found)) else { continue };
+            let quoted = self.dialect.quote(&found.name);
+            let change = format!("ALTER COLUMN {quoted} TYPE {}", postgres_type(found));
+            self.try_execute(&format!("ALTER TABLE {name} {change}")).await?;
+        }
+        Ok(())
+    }
+
+    async fn add_labels(&mut self, name: &str, table: &ReplicatedTable) -> Result<()> {
+        for (column, user_type) in table.user_types.iter().filter(|(_, user_type)| !user_type.labels.is_empty()) {
+            user_types::add_labels(&mut self.session, (name, column), user_type).await?;
+        }
+        Ok(())
+    }
+
+    async fn owns(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
+        self.marks.is_marked(&mut self.session, table, &self.dialect.parse_table(name)?).await
+    }
+
+    async fn adopt(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        self.marks.remove_foreign(&mut self.session, table, &existing.name).await?;
+        match self.has_rows(&existing).await {
+            // A login that may only write cannot prune the target either.
+            Err(error) if error.code == Code::PermissionDenied => Ok(false),
+            has_rows => has_rows,
+        }
+    }
+
+    async fn follow_rename(&mut self, retired: &RetiredObject, table: &ReplicatedTable, name: &str) -> Result<bool> {
+        let Some(old) = &retired.renamed else { return Ok(false) };
+        if retired.column.is_none() && retired.target != name && self.describe(&retired.target).await?.is_some() {
+            if self.describe(name).await?.is_some() {
+                return Ok(false);
+            }
+            self.rename_table(&retired.target, name).await?;
+        }
+        let Some(existing) = self.describe(name).await? else { return Ok(false) };
+        if old.qualified_name() != table.qualified_name() && self.owns(old, name).await? {
+            self.session.execute(&self.marks.statement(self.dialect, table, name)).await?;
+        }
+        let mut renames = old.renamed_columns(table);
+        renames.retain(|(from, _)| retired.column.as_ref().is_none_or(|column| column == from));
+        for (from, to) in renames {
+            match (existing.column(from), existing.column(to)) {
+                (Ok(found), Err(_)) => {
+                    let [from, to] = [&*found.name, to].map(|column| self.dialect.quote(column));
+                    self.session.execute(&format!("ALTER TABLE {name} RENAME COLUMN {from} TO {to}")).await?;
+                }
+                (Ok(_), Ok(_)) => return Ok(false),
+                (Err(_), _) => {}
+            }
+        }
+        let key_types = |table: &ReplicatedTable| {
+            table.key.iter().map(|part| Some(table.column(part)?.target_type.clone())).collect::<Vec<_>>()
+        };
+        let has_key = self.describe(name).await?.is_some_and(|renamed| renamed.primary_key == table.key);
+        Ok(retired.column.is_some() || (has_key && key_types(old) == key_types(table)))
+    }
+
+    async fn prepare(&mut self, table: &ReplicatedTable, name: &str, returning: &[RetiredObject]) -> Result<()> {
+        let Some(existing) = self.describe(name).await? else { return self.create(table, name).await };
+        // An earlier attempt has created the target, and the source has changed the key since.
+        if existing.primary_key != table.key && self.owns(table, name).await? && !self.has_rows(&existing).await? {
+            self.session.execute(&format!("DROP TABLE {name}")).await?;
+            return self.create(table, name).await;
+        }
+        let retired = |column: Option<&str>| returning.iter().find(|retired| retired.is(name, column));
+        if let Some(retired) = retired(None)
+            && !self.is_unused(&existing, table).await?
+        {
+            self.set_aside(&existing, retired).await?;
+            return self.create(table, name).await;
+        }
+        for column in table.columns.iter().filter(|_| self.behavior != SchemaChangeBehavior::Ignore).collect::<Vec<_>>()
+        {
+            let is_key = table.key.contains(&column.name);
+            let wanted = described(self.dialect, column);
+            // In PostgreSQL, a column that differs in case is another one.
+            let found = existing
+                .column(&column.name)
+                .ok()
+                .filter(|found| found.name == column.name || table.column(&found.name).is_none());
+            match found {
+                Some(found) if can_hold(found, &wanted) => continue,
+                Some(found) if can_hold(&wanted, found) => {
+                    self.widen(name, &ReplicatedColumn { name: found.name.clone(), ..column.clone() }, is_key).await?;
+                    continue;
+                }
+                Some(found_column) => match retired(Some(&column.name)) {
+                    Some(retired) => self.set_aside(&existing, retired).await?,
+                    // Different rows could become equal, and the deletion of one would delete both.
+                    None if table.key.is_empty() && !is_user_type(found_column) => {
+                        let message = format!("the table has no key, and column {} has another type", column.name);
+                        return Err(Error::new(Code::FailedPrecondition, message)
+                            .with_hint(format!("Give the target's column the type {}.", column.target_type)));
+                    }
+                    // The owner of the target has chosen this type, and the sink checks whether it can write it.
+                    None => continue,
+                },
+                None => {}
+            }
+            let optional = ReplicatedTable { key: Vec::new(), ..table.clone() };
+            let added = self.new_column(&optional, column, name).await?;
+            self.session.execute(&format!("ALTER TABLE {name} ADD COLUMN {added}")).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete_rows(&mut self, name: &str) -> Result<()> {
+        self.session.execute(&format!("DELETE FROM {name}")).await
+    }
+
+    async fn index_rows(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
+        let Some(existing) = self.describe(name).await? else { return Ok(()) };
+        let dialect = self.dialect;
+        let columns = table.columns.iter().map(|column| existing.column(&column.name)).collect::<Result<Vec<_>>>()?;
+        let wanted = counted_rows::index(&existing, &columns);
+        let schema = existing.name.schema.as_deref().unwrap_or_default();
+        let [schema_text, table_text] = [schema, &existing.name.name].map(|name| dialect.literal(name));
+        let query = match dialect {
+            Dialect::Postgres => {
+                format!(
+                    "SELECT indexname FROM pg_indexes WHERE schemaname = {schema_text} AND tablename = {table_text}"
+                )
+            }
+            Dialect::MySql => format!(
+                "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS
+                 WHERE TABLE_SCHEMA = {schema_text} AND TABLE_NAME = {table_text}"
+            ),
+        };
+        let found = self.session.strings(&query).await?;
+        let is_outdated = |index: &&String| {
+            index.starts_with(counted_rows::INDEX_PREFIX) && wanted.as_ref().is_none_or(|(name, _)| name != *index)
+        };
+        for index in found.iter().filter(is_outdated) {
+            let statement = match dialect {
+                Dialect::Postgres => format!("DROP INDEX {}", dialect.quote_table(&TableName::new(schema, index))),
+                Dialect::MySql => format!("DROP INDEX {} ON {name}", dialect.quote(index)),
+            };
+            self.session.execute(&statement).await?;
+        }
+        match wanted.filter(|(index, _)| !found.contains(index)) {
+            Some((index, definition)) => self.session.execute(&format!("CREATE INDEX {index} ON {definition}")).await,
+            None => Ok(()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Creates and alters the targets of a replication. Every step can be repeated, because it starts from the target as it is.
 //!
 //! Invariant: only an object that the job has [retired](Replication::retired) is dropped or renamed, apart from an
-//! empty table that Weir has created.
+//! empty table that Weir has created. Only a target that the job may prune is emptied, and only before a copy.
 
 use weir_connector_kinds::replication::{
     EXISTING_ROWS, ExistingRows, ReplicatedTable, Replication, RetiredObject, TargetKind,
@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 
 use super::evolution::Evolution;
 use super::obstacles::Obstacles;
-use super::target_database::TargetDatabase;
+use super::target_system::{self, TargetSystem};
 use super::{discovery, source};
 
 /// A migration that holds the lock of a source table must not delay the plans of the others for longer.
@@ -50,7 +50,7 @@ pub async fn prepare_targets(
         plan.retired.clear();
         return crate::kafka::topics::create(target, &names).await.map(|()| preparation);
     }
-    let mut database = TargetDatabase::connect((source, target), plan.behavior).await?;
+    let mut database = target_system::connect((source, target), plan).await?;
     let mut source = discovery::connect(source).await?;
     source.limit_lock_waits(SOURCE_LOCK_TIMEOUT).await?;
     database.check_outside_source(&mut source, plan, &names).await?;
@@ -59,7 +59,7 @@ pub async fn prepare_targets(
         let prepared = async {
             source::check_readable(&mut source, table).await?;
             let is_new = namesake(running, table).is_none();
-            prepare_target(&mut database, plan, (table, &name), written, is_new).await.map_err(|error| Error {
+            prepare_target(database.as_mut(), plan, (table, &name), written, is_new).await.map_err(|error| Error {
                 message: format!("could not prepare the target {name}: {}", error.message),
                 ..error
             })
@@ -71,7 +71,7 @@ pub async fn prepare_targets(
     plan.prefilled.retain(|name| plan.tables.iter().any(|table| table.qualified_name() == *name));
     for old in running.iter().chain(parked) {
         if namesake(&plan.parked, old).is_none()
-            && let Err(error) = retire(&mut source, &mut database, plan, old).await
+            && let Err(error) = retire(&mut source, database.as_mut(), plan, old).await
         {
             preparation.obstacles.add(old.qualified_name(), error)?;
         }
@@ -99,7 +99,7 @@ pub async fn unfit_targets(
     if evolution.continued.is_empty() {
         return Ok(unfit);
     }
-    let mut database = TargetDatabase::connect(endpoints, current.behavior).await?;
+    let mut database = target_system::connect(endpoints, current).await?;
     let mut source = discovery::connect(endpoints.0).await?;
     source.limit_lock_waits(SOURCE_LOCK_TIMEOUT).await?;
     for new in evolution.next.tables.iter().filter(|table| evolution.continued.contains(&table.qualified_name())) {
@@ -123,7 +123,7 @@ pub async fn unfit_targets(
 
 /// `written` is the table as the job has last written it.
 async fn prepare_target(
-    database: &mut TargetDatabase,
+    database: &mut dyn TargetSystem,
     plan: &mut Replication,
     (table, name): (&ReplicatedTable, &str),
     written: Option<&ReplicatedTable>,
@@ -148,6 +148,15 @@ async fn prepare_target(
     database.prepare(table, name, &returning).await?;
     database.add_labels(name, table).await?;
     if table.key.is_empty() {
+        // The old rows lack the values of a new column, so the copy would add its rows to them.
+        let has_gained_column =
+            written.is_some_and(|old| table.columns.iter().any(|it| old.column(&it.name).is_none()));
+        if is_new
+            && (has_gained_column || !returning.is_empty())
+            && (plan.existing_rows == ExistingRows::Delete || database.owns(table, name).await?)
+        {
+            database.delete_rows(name).await?;
+        }
         database.index_rows(table, name).await?;
     }
     if is_new && database.adopt(table, name).await? {
@@ -165,7 +174,7 @@ pub async fn must_prune(endpoints: (&ConnectorSpec, &ConnectorSpec), plan: &Repl
     if plan.prefilled.is_empty() || plan.existing_rows != ExistingRows::Auto {
         return Ok(!plan.prefilled.is_empty() && plan.existing_rows == ExistingRows::Delete);
     }
-    let mut database = TargetDatabase::connect(endpoints, plan.behavior).await?;
+    let mut database = target_system::connect(endpoints, plan).await?;
     let mut owns_all = true;
     for table in &plan.tables {
         owns_all = owns_all && database.owns(table, &plan.target_of(table)?).await?;
@@ -193,7 +202,7 @@ pub fn check_not_prefilled(plan: &Replication) -> Result<()> {
 /// Prepares the objects that `old` writes and `plan` does not, and records which of them may be dropped.
 async fn retire(
     source: &mut Session,
-    database: &mut TargetDatabase,
+    database: &mut dyn TargetSystem,
     plan: &mut Replication,
     old: &ReplicatedTable,
 ) -> Result<()> {
@@ -220,7 +229,7 @@ pub async fn drop_retired(endpoints: (&ConnectorSpec, &ConnectorSpec), plan: &Re
     if plan.retired.iter().all(|retired| retired.droppable.is_none()) {
         return Ok(());
     }
-    let mut database = TargetDatabase::connect(endpoints, plan.behavior).await?;
+    let mut database = target_system::connect(endpoints, plan).await?;
     for retired in &plan.retired {
         database.drop_retired(retired).await?;
     }

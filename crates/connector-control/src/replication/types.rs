@@ -19,20 +19,36 @@ pub(super) fn replicated_column(column: &ColumnDescription, is_key: bool, target
     let is_text = match &column.value_type {
         ValueType::Decimal(None) => true,
         ValueType::Time(_) => is_same_dialect || column.dialect == Dialect::MySql,
-        ValueType::Array(_) => target != TargetKind::Topics,
+        ValueType::Array(_) => matches!(target, TargetKind::Database(_)),
         other => {
             is_same_dialect
                 && column.dialect == Dialect::Postgres
                 && (other.has_date() || matches!(other, ValueType::Decimal(_)))
         }
     };
+    let sql_type = if is_text { "STRING".to_owned() } else { column.sql_type() };
     let target_type = match target {
+        TargetKind::Lake => iceberg_type(&sql_type),
         TargetKind::Topics => String::new(),
         TargetKind::Database(Dialect::Postgres) => postgres_type(column),
         TargetKind::Database(Dialect::MySql) => mysql_type(column, is_key),
     };
-    let sql_type = if is_text { "STRING".to_owned() } else { column.sql_type() };
     ReplicatedColumn { name: column.name.clone(), source_type: column.type_name.clone(), sql_type, target_type }
+}
+
+/// Returns Iceberg's name of a type that [`ColumnDescription::sql_type`] has returned.
+fn iceberg_type(sql_type: &str) -> String {
+    if let Some(element) = sql_type.strip_prefix("ARRAY<").and_then(|rest| rest.strip_suffix('>')) {
+        return format!("list<{}>", iceberg_type(element));
+    }
+    match sql_type.split('(').next().unwrap_or_default() {
+        "TINYINT" | "SMALLINT" => "int".to_owned(),
+        "BIGINT" => "long".to_owned(),
+        "BYTES" => "binary".to_owned(),
+        "TIMESTAMP_LTZ" => "timestamptz".to_owned(),
+        "DECIMAL" => sql_type.to_lowercase(),
+        name => name.to_lowercase(),
+    }
 }
 
 /// Declares a column that a row filter reads with its own type, because its text form would not compare as its values do.

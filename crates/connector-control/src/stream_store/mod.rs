@@ -45,6 +45,7 @@ pub(crate) const REGISTRATION: Registration = Registration {
             identity: Some(streams.clone()),
             positions: Some(streams.clone()),
             output: Some(streams),
+            ..Capabilities::default()
         }
     },
     discovery_interval: |_| None,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_types::control::SubtaskStatus;
 use weir_types::deployment::{Placement, SubtaskState};
+use weir_types::error::Facts;
 use weir_types::ids::{Attempt, JobId};
 use weir_types::job::{Followed, JobChange, JobFailure, JobState};
 use weir_types::output::Settlement;
@@ -26,6 +27,8 @@ use crate::scheduler;
 
 /// How often a failing or suspended job checks whether its subtasks have ended.
 const SUBTASKS_POLL_MS: u64 = 20;
+/// The number of snapshots whose commits may be deferred. The log and every later snapshot store their transactions.
+const DEFERRED_SNAPSHOTS_MAX: u64 = 100;
 
 /// The transactions that each subtask of a job reported when it finished, with the attempt of the report.
 #[derive(Debug, Default)]
@@ -64,9 +67,7 @@ impl Core {
             return;
         }
         let decided = turn.job(job).and_then(|record| Some((record, record.output.pending.clone()?)));
-        if let Some(live) = self.jobs.get_mut(job) {
-            live.coordinator.set_awaits_commit(decided.is_some());
-        }
+        self.pace_checkpoints(turn, job);
         let Some((record, settlement)) = decided else { return self.retry_queue.end(&task) };
         if matches!(record.state, JobState::Failing | JobState::Suspended) && self.scheduler.state(job).is_some() {
             // A subtask that still runs could open another transaction after the abort.
@@ -75,6 +76,20 @@ impl Core {
         self.retry_queue.begin(task);
         turn.reach("output.due");
         turn.act(Effect::SettleOutput(Box::new(record.clone()), settlement));
+    }
+
+    /// Pauses a job's checkpoints while it has a pending settlement, unless that only waits for output that does not expire.
+    fn pace_checkpoints(&mut self, turn: &Turn<'_>, job: &JobId) {
+        let is_deferred =
+            self.output_errors.get(job).is_some_and(|it| it.facts.as_deref() == Some(&Facts::CommitDeferred));
+        let awaits_commit = turn.job(job).is_some_and(|record| {
+            let barriers = record.output.committed.as_ref().zip(record.output.unconfirmed_since);
+            let backlog = barriers.map_or(0, |(newest, oldest)| newest.barrier.0.saturating_sub(oldest.0));
+            record.output.pending.is_some() && !(is_deferred && backlog < DEFERRED_SNAPSHOTS_MAX)
+        });
+        if let Some(live) = self.jobs.get_mut(job) {
+            live.coordinator.set_awaits_commit(awaits_commit);
+        }
     }
 
     pub(super) fn on_output_settled(
@@ -99,7 +114,8 @@ impl Core {
                     tracing::warn!(%job, code = %error.code, %error, hint, "output could not be committed yet, trying again");
                 }
                 turn.touch(&job);
-                self.output_errors.insert(job, error);
+                self.output_errors.insert(job.clone(), error);
+                self.pace_checkpoints(turn, &job);
             }
         }
     }

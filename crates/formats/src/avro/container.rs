@@ -154,10 +154,16 @@ impl Container {
 
     /// Returns the file header.
     pub fn header(&self) -> Vec<u8> {
+        self.header_with(&[])
+    }
+
+    /// Returns the file header with further entries.
+    pub fn header_with(&self, entries: &[(&str, String)]) -> Vec<u8> {
         let codec = CODECS.iter().find(|(_, codec)| *codec == self.codec).map_or("null", |(name, _)| name);
         let mut header = MAGIC.to_vec();
-        push_long(2, &mut header);
-        for (key, value) in [("avro.schema", self.schema.as_str()), ("avro.codec", codec)] {
+        push_long(2 + entries.len() as i64, &mut header);
+        let further = entries.iter().map(|(key, value)| (*key, value.as_str()));
+        for (key, value) in [("avro.schema", self.schema.as_str()), ("avro.codec", codec)].into_iter().chain(further) {
             push_bytes(key.as_bytes(), &mut header);
             push_bytes(value.as_bytes(), &mut header);
         }

@@ -1,9 +1,18 @@
-//! The footer of a Parquet file, which gives the decoder and schema inference the same columns and types.
+//! Decodes Parquet files within limits on memory. The decoders and schema inference get the same columns and types from a footer.
 
+pub mod batches;
+mod codecs;
+mod encodings;
+mod expansion;
 pub mod fields;
 pub mod footer;
 mod footer_limits;
+pub mod input;
+#[cfg(test)]
+mod limit_tests;
 pub mod output;
+mod page_header;
+mod page_limits;
 pub mod thrift;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

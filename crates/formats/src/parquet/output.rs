@@ -2,6 +2,7 @@
 
 use parquet::arrow::ArrowWriter;
 use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::ParquetMetaData;
 
 /// The variants of the union `ColumnOrder` in Thrift's compact encoding.
 const TYPE_DEFINED_ORDER: [u8; 3] = [0x1c, 0, 0];
@@ -16,8 +17,17 @@ const TRAILER_BYTES: usize = 9;
 ///
 /// # Errors
 /// Fails if the last rows or the metadata cannot be encoded.
-pub fn finish(mut writer: ArrowWriter<Vec<u8>>) -> Result<Vec<u8>> {
-    let columns = writer.finish()?.file_metadata().schema_descr().num_columns();
+pub fn finish(writer: ArrowWriter<Vec<u8>>) -> Result<Vec<u8>> {
+    finish_with_footer(writer).map(|(bytes, _)| bytes)
+}
+
+/// Like [`finish`], and also returns the file's metadata.
+///
+/// # Errors
+/// As for [`finish`].
+pub fn finish_with_footer(mut writer: ArrowWriter<Vec<u8>>) -> Result<(Vec<u8>, ParquetMetaData)> {
+    let footer = writer.finish()?;
+    let columns = footer.file_metadata().schema_descr().num_columns();
     let mut bytes = std::mem::take(writer.inner_mut());
     let end = bytes.len().saturating_sub(TRAILER_BYTES);
     for order in bytes[..end].rchunks_exact_mut(TYPE_DEFINED_ORDER.len()).take(columns) {
@@ -26,7 +36,7 @@ pub fn finish(mut writer: ArrowWriter<Vec<u8>>) -> Result<Vec<u8>> {
         }
         order.copy_from_slice(&TYPE_DEFINED_ORDER);
     }
-    Ok(bytes)
+    Ok((bytes, footer))
 }
 
 #[cfg(test)]

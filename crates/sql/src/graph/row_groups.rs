@@ -21,7 +21,9 @@ pub(super) type Ranges = BTreeMap<usize, ColumnRange>;
 /// Returns the ranges of the scan's columns that contain the rows that any of `readers` needs.
 pub(super) fn ranges<'n>(table: &Table, scan: &Scan, readers: impl Iterator<Item = &'n Node>) -> Vec<ColumnRange> {
     // Rows that no consumer needs still advance the watermark.
-    if table.connector.text("format") != Some("parquet") || scan.watermark.is_some() {
+    let has_statistics =
+        table.connector.text("format") == Some("parquet") || table.kind().descriptor().catalog.is_some();
+    if !has_statistics || scan.watermark.is_some() {
         return Vec::new();
     }
     let schema = schema_of(&scan.columns);

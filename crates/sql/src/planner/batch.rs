@@ -52,9 +52,9 @@ impl Planner<'_> {
             let hint = "SET 'execution.runtime-mode' = 'batch' first, or write INSERT INTO.";
             return Err(unsupported(at, "INSERT OVERWRITE in streaming mode", hint));
         }
-        if !table.kind().descriptor().has_files {
+        if !table.kind().descriptor().can_overwrite() {
             let what = format!("INSERT OVERWRITE with connector '{}'", table.kind());
-            return Err(unsupported(at, what, "Write INSERT INTO. Only files can be overwritten."));
+            return Err(unsupported(at, what, "Write INSERT INTO. Only files and Iceberg tables can be overwritten."));
         }
         Arc::make_mut(table).connector.set(&OVERWRITE, &());
         Ok(())
@@ -137,7 +137,7 @@ pub(super) fn adjust_options(options: &mut JobOptions, settings: &Settings, writ
     if !settings.has_restart_strategy() {
         options.restart = RESTART_STRATEGY;
     }
-    if writes.iter().any(|write| write.table.kind().descriptor().has_files) {
+    if writes.iter().any(|write| write.table.kind().descriptor().can_overwrite()) {
         options.checkpoint_interval_ms = None;
         options.other.insert(PUBLISHES_AT_END.to_owned(), true.to_string());
     }

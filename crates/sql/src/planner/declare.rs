@@ -18,10 +18,11 @@ use super::inherited::TABLE_SECRET;
 use crate::bind::{Context, Scope, Value};
 use crate::error::invalid;
 use crate::relations::{Column, Rel, Role, Table};
-use crate::show::{self, quoted};
+use crate::show;
 use crate::syntax::data_type::SqlType;
 use crate::syntax::masking::without_secrets;
 use crate::syntax::places::{Places, prefix};
+use crate::syntax::quoted;
 use crate::syntax::temporary::swap;
 use crate::syntax::view::ViewBody;
 use crate::syntax::{
@@ -44,8 +45,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Expands the LIKE clause, which may name a table of a JDBC catalog.
-    fn with_like_expanded(&self, definition: &CreateTable) -> Result<CreateTable> {
+    /// Expands the LIKE clause, which may name a table of an external catalog.
+    pub(super) fn with_like_expanded(&self, definition: &CreateTable) -> Result<CreateTable> {
         if let Some(like) = &definition.like
             && !self.catalog.definitions.contains_key(&like.table.value)
             && let Some(other) = self.catalog.database_definition(&like.table)?

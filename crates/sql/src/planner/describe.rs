@@ -36,7 +36,7 @@ impl Planner<'_> {
             Shown::Names(column, names) => show::names(column, names.iter().map(String::as_str), like),
             Shown::Tables { database, with_tables } => {
                 let (catalog, name) = database.trim_end_matches('.').split_once('.').unwrap_or_default();
-                let external = match self.catalog.places.jdbc_catalog(catalog) {
+                let external = match self.catalog.places.external_catalog(catalog) {
                     Some(catalog) if *with_tables => self.catalog.database_names(catalog, Some(name))?,
                     _ => Vec::new(),
                 };

@@ -14,10 +14,11 @@ use weir_types::{Code, Error, Result};
 
 use super::{PlanContext, Planner, TableUse};
 use crate::error::invalid;
-use crate::syntax::jdbc_catalog::JdbcCatalog;
+use crate::syntax::drop::DropReach;
+use crate::syntax::external_catalog::ExternalCatalog;
 use crate::syntax::places::Places;
 use crate::syntax::{DropFunction, Statement, StatementKind, script};
-use crate::tables::jdbc_catalog::listing_request;
+use crate::tables::external_catalog::listing_request;
 use crate::tables::{Broken, DeclarationText, Entry};
 
 /// The prefix of a value in a session's table that stands for the same option of a persistent table, whose name follows.
@@ -143,7 +144,7 @@ impl<'c> Inherited<'c> {
 
     fn persistent_option(&self, table: &str, key: &str) -> Option<Secret> {
         if let Some((catalog, database)) = table.split_once('.').filter(|(_, database)| !database.contains('.'))
-            && let Some(catalog) = self.databases.jdbc_catalog(catalog)
+            && let Some(catalog) = self.databases.external_catalog(catalog)
         {
             let options = catalog.table_options(database, "").ok()?;
             return options.into_iter().find(|(option, _)| option.key == key).map(|(_, value)| value);
@@ -177,8 +178,10 @@ impl<'c> Inherited<'c> {
         let name = Ident { value: found.name.clone(), ..name.clone() };
         let kind = match found.kind {
             ObjectKind::Function => StatementKind::DropFunction(DropFunction::if_exists(name)),
-            ObjectKind::View => StatementKind::Drop { what: "view", name, if_exists: true },
-            _ => StatementKind::Drop { what: "table", name, if_exists: true },
+            ObjectKind::View => {
+                StatementKind::Drop { what: "view", name, if_exists: true, reach: DropReach::Declaration }
+            }
+            _ => StatementKind::Drop { what: "table", name, if_exists: true, reach: DropReach::Declaration },
         };
         Some(Statement { location: statement.location, kind, hints: Vec::new() })
     }
@@ -200,8 +203,8 @@ impl<'c> Inherited<'c> {
 
 const START: Location = Location { line: 1, column: 1 };
 
-/// Parses the JDBC catalog that is stored with a database, if there is one.
-fn stored_catalog(database: &Declaration) -> Option<JdbcCatalog> {
+/// Parses the external catalog that is stored with a database, if there is one.
+fn stored_catalog(database: &Declaration) -> Option<ExternalCatalog> {
     let StatementKind::Places(places) = script::parse(&database.text, Places::default()).ok()?.pop()?.kind else {
         return None;
     };
@@ -276,14 +279,14 @@ impl Planner<'_> {
             return known;
         }
         let databases = self.catalog.places.databases();
-        let catalog = |database: &str| self.catalog.places.stored_catalog(database).map(JdbcCatalog::statement);
+        let catalog = |database: &str| self.catalog.places.stored_catalog(database).map(ExternalCatalog::statement);
         known.extend(databases.map(|name| ((ObjectKind::Database, name.clone()), catalog(name).unwrap_or_default())));
         for entry in self.catalog.functions.entries.values() {
             // A temporary function differs from a shadowed one even if it has the same text.
             let text = if entry.is_shadowed { String::new() } else { entry.text.clone() };
             known.insert((ObjectKind::Function, entry.name.clone()), text);
         }
-        for (name, entry) in &self.catalog.entries {
+        for (name, entry) in self.catalog.entries.iter().filter(|(name, _)| !self.external.created.contains(*name)) {
             let kind = match entry {
                 Entry::Table(..) => ObjectKind::Table,
                 Entry::View(_) => ObjectKind::View,

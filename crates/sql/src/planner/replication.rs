@@ -27,7 +27,7 @@ use crate::relations::{Call, Column, Kind, OnEmpty, Origin, Rel, Table, column};
 use crate::syntax::data_type::parse_type;
 use crate::syntax::replicate::Replicate;
 use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
-use crate::tables::jdbc_catalog::request;
+use crate::tables::external_catalog::request;
 use crate::tables::{Entry, create, upsert};
 
 /// Debezium's options for the columns, whose patterns are separated by commas.
@@ -118,7 +118,7 @@ impl Planner<'_> {
         let schemas = connector.text(schema_option).unwrap_or("public").to_owned();
         // A count is correct only if the job has read the whole table and its state never expires. The sink replaces all
         // equal rows, so the target must have no other writer.
-        let counts_rows = kind != TargetKind::Topics
+        let counts_rows = matches!(kind, TargetKind::Database(_))
             && !target.get(DELIVERY_GUARANTEE).is_some_and(|guarantee| guarantee.eq_ignore_ascii_case(EXACTLY_ONCE))
             && existing_rows != ExistingRows::Keep
             && connector.kind.copies_rows(&connector)
@@ -189,13 +189,16 @@ impl Planner<'_> {
         if let Some(name) = &statement.target_database {
             let parts = name.value.split_once('.');
             let Some((catalog, database)) =
-                parts.and_then(|(catalog, database)| Some((self.catalog.places.jdbc_catalog(catalog)?, database)))
+                parts.and_then(|(catalog, database)| Some((self.catalog.places.external_catalog(catalog)?, database)))
             else {
-                return Err(invalid(name.span.start, format!("{} is not a database of a JDBC catalog", name.value))
-                    .with_hint("Write INTO catalog.database, or give the target's options: INTO ('connector' = …)."));
+                return Err(invalid(
+                    name.span.start,
+                    format!("{} is not a database of a JDBC or Iceberg catalog", name.value),
+                )
+                .with_hint("Write INTO catalog.database, or give the target's options: INTO ('connector' = …)."));
             };
             target.options = catalog.table_options(database, TABLE_NAME)?;
-            target.take(TABLE_NAME);
+            target.take(catalog.keys().map_or(TABLE_NAME, |keys| keys.table));
         }
         target.options.retain(|(option, _)| statement.target.iter().all(|(own, _)| own.key != option.key));
         target.options.extend(statement.target.iter().cloned());

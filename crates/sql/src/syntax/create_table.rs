@@ -3,7 +3,9 @@
 use sqlparser::tokenizer::{Location, Token};
 use weir_types::Result;
 use weir_types::access::Secret;
+use weir_types::connector::PARTITIONED_BY;
 
+use super::quoted;
 use super::reader::{Reader, is_word};
 use super::statement::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
 use crate::error::{invalid, unsupported};
@@ -30,11 +32,11 @@ impl Reader<'_> {
         }
         if self.word("PARTITIONED") {
             self.expect_word("BY")?;
-            table.partitioned_by = self.identifiers()?;
+            self.partitioning(&mut table)?;
         }
         if self.word("WITH") {
             table.end = self.here();
-            table.options = self.options()?;
+            table.options.extend(self.options()?);
         }
         if self.word("LIKE") {
             table.like = Some(self.like()?);
@@ -64,6 +66,40 @@ impl Reader<'_> {
         }
         table.end = self.here();
         if self.parser.consume_token(&Token::RParen) { Ok(()) } else { self.expected(", or )") }
+    }
+
+    /// Parses the list after `PARTITIONED BY`. One with a transform becomes an option, which the connector interprets.
+    fn partitioning(&mut self, table: &mut CreateTable) -> Result<()> {
+        let tokens = (1..).map(|place| &self.parser.peek_nth_token_ref(place).token);
+        if tokens.take_while(|token| !matches!(token, Token::RParen | Token::EOF)).all(|token| *token != Token::LParen)
+        {
+            table.partitioned_by = self.identifiers()?;
+            return Ok(());
+        }
+        self.expect(&Token::LParen)?;
+        let location = self.here();
+        let mut items = Vec::new();
+        while items.is_empty() || self.parser.consume_token(&Token::Comma) {
+            let name = self.identifier()?.value;
+            if !self.parser.consume_token(&Token::LParen) {
+                items.push(quoted(&name));
+                continue;
+            }
+            let mut arguments = Vec::new();
+            while arguments.is_empty() || self.parser.consume_token(&Token::Comma) {
+                let is_number = matches!(self.parser.peek_token_ref().token, Token::Number(..));
+                arguments.push(if is_number {
+                    self.parser.next_token().to_string()
+                } else {
+                    quoted(&self.identifier()?.value)
+                });
+            }
+            self.expect(&Token::RParen)?;
+            items.push(format!("{name}({})", arguments.join(", ")));
+        }
+        let option = TableOption { key: PARTITIONED_BY.to_owned(), location, value_location: location, source: None };
+        table.options.push((option, Secret::new(items.join(", "))));
+        self.expect(&Token::RParen)
     }
 
     /// Parses and discards `[BY [HASH | RANGE] (columns)] [INTO n BUCKETS]`.

@@ -19,6 +19,17 @@ const FORMS: [(&[&str], &str); 6] = [
     (&["DROP", "MATERIALIZED", "VIEW"], MATERIALIZED),
 ];
 
+/// The effect of a drop on a table of an external catalog, whose rows it would delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DropReach {
+    /// The table stays, because the statement is about a temporary one.
+    Declaration,
+    /// The table is dropped only if it has no rows, because its replacement may still fail or read it.
+    EmptyTable,
+    /// The table is dropped.
+    Table,
+}
+
 impl Reader<'_> {
     /// Parses a `DROP` of tables, views or schemas, if one is next.
     pub(super) fn drop_list(&mut self) -> Result<Option<Vec<StatementKind>>> {
@@ -28,15 +39,15 @@ impl Reader<'_> {
             for name in names {
                 // Unlike a database, a schema can be dropped while it is the current one.
                 self.places.leave(&name);
-                if self.places.remove(&name, if_exists)? {
-                    drops.push(StatementKind::DropDatabase { name, cascade: cascades, places: self.places.clone() });
-                }
+                drops.push(self.dropped_database(name, if_exists, cascades)?);
             }
+            drops.retain(|drop| !matches!(drop, StatementKind::Nothing));
             return Ok(Some(if drops.is_empty() { vec![StatementKind::Nothing] } else { drops }));
         }
-        let Some((_, what)) = FORMS.into_iter().find(|(words, _)| self.words(words)) else { return Ok(None) };
+        let Some((words, what)) = FORMS.into_iter().find(|(words, _)| self.words(words)) else { return Ok(None) };
         let (names, if_exists, cascades) = self.dropped_names(Self::table_name)?;
-        let drops = names.into_iter().map(|name| StatementKind::Drop { what, name, if_exists });
+        let reach = if words.contains(&"TEMPORARY") { DropReach::Declaration } else { DropReach::Table };
+        let drops = names.into_iter().map(|name| StatementKind::Drop { what, name, if_exists, reach });
         Ok(Some(drops.chain(cascades.then_some(StatementKind::Cascade)).collect()))
     }
 

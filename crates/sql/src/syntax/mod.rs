@@ -12,9 +12,9 @@ pub(crate) mod data_type;
 pub(crate) mod definition;
 pub(crate) mod dialect;
 pub(crate) mod drop;
+pub(crate) mod external_catalog;
 pub(crate) mod indexes;
 pub(crate) mod interval;
-pub(crate) mod jdbc_catalog;
 pub(crate) mod jobs;
 pub(crate) mod legacy;
 pub(crate) mod masking;
@@ -42,7 +42,12 @@ mod whole_table;
 pub(crate) mod writable;
 
 pub(crate) use statement::{
-    Alter, ColumnDefinition, ColumnKind, ConflictAction, CreateFunction, CreateTable, CreateView, DropFunction,
+    Alter, Change, ColumnDefinition, ColumnKind, ConflictAction, CreateFunction, CreateTable, CreateView, DropFunction,
     ExternalFunction, FunctionBody, Insert, NamePattern, Show, Shown, SqlFunction, Statement, StatementKind, TableHint,
     TableOption,
 };
+
+/// Quotes an identifier.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}

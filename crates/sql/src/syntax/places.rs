@@ -9,7 +9,7 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Location;
 use weir_types::Result;
 
-use super::jdbc_catalog::JdbcCatalog;
+use super::external_catalog::ExternalCatalog;
 use crate::advice;
 use crate::error::{invalid, nearest, refuse_if, unsupported};
 
@@ -31,8 +31,8 @@ pub(crate) struct Places {
     current: String,
     /// The default database of each catalog, which `USE CATALOG` selects.
     firsts: BTreeMap<String, String>,
-    /// The JDBC catalogs by name. Only their default databases are in `databases`; any other is assumed to exist.
-    jdbc: BTreeMap<String, Arc<JdbcCatalog>>,
+    /// The external catalogs by name. Only their default databases are in `databases`; any other is assumed to exist.
+    external: BTreeMap<String, Arc<ExternalCatalog>>,
 }
 
 impl Default for Places {
@@ -42,7 +42,7 @@ impl Default for Places {
             lent: BTreeSet::new(),
             current: DATABASE.to_owned(),
             firsts: BTreeMap::new(),
-            jdbc: BTreeMap::new(),
+            external: BTreeMap::new(),
         }
     }
 }
@@ -153,32 +153,43 @@ impl Places {
         self.lent.remove(&first);
         self.databases.insert(first.clone());
         self.firsts.insert(name.clone(), first);
-        self.jdbc.remove(name);
+        self.external.remove(name);
         Ok(true)
     }
 
     /// Connects an existing catalog to its server.
-    pub(crate) fn attach(&mut self, catalog: JdbcCatalog) {
+    pub(crate) fn attach(&mut self, catalog: ExternalCatalog) {
         self.firsts.insert(catalog.name.clone(), catalog.stored_name());
-        self.jdbc.insert(catalog.name.clone(), Arc::new(catalog));
+        self.external.insert(catalog.name.clone(), Arc::new(catalog));
     }
 
-    pub(crate) fn jdbc_catalog(&self, name: &str) -> Option<&JdbcCatalog> {
-        self.jdbc.get(name).map(Arc::as_ref)
+    pub(crate) fn external_catalog(&self, name: &str) -> Option<&ExternalCatalog> {
+        self.external.get(name).map(Arc::as_ref)
     }
 
-    /// Returns the JDBC catalog whose default database this is.
-    pub(crate) fn stored_catalog(&self, database: &str) -> Option<&JdbcCatalog> {
-        self.jdbc_catalog(apart(database).0).filter(|catalog| catalog.stored_name() == database)
+    /// Returns the external catalogs that have been created since `earlier`.
+    pub(crate) fn attached_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a ExternalCatalog> {
+        let is_old = |catalog: &Arc<ExternalCatalog>| earlier.external.values().any(|old| Arc::ptr_eq(old, catalog));
+        self.external.values().filter(move |catalog| !is_old(catalog)).map(Arc::as_ref)
+    }
+
+    /// Returns the catalog of a database or a table, if it is external and statements can change it.
+    pub(crate) fn changeable_catalog(&self, name: &str) -> Option<&ExternalCatalog> {
+        self.external_catalog(name.split_once('.')?.0).filter(|catalog| catalog.keys().is_some())
+    }
+
+    /// Returns the external catalog whose default database this is.
+    pub(crate) fn stored_catalog(&self, database: &str) -> Option<&ExternalCatalog> {
+        self.external_catalog(apart(database).0).filter(|catalog| catalog.stored_name() == database)
     }
 
     pub(super) fn exists(&self, database: &str) -> bool {
-        self.databases.contains(database) || self.jdbc.contains_key(apart(database).0)
+        self.databases.contains(database) || self.external.contains_key(apart(database).0)
     }
 
     /// Rejects a change to the databases of a JDBC catalog.
     fn check_changeable(&self, database: &Ident) -> Result<()> {
-        let is_external = self.jdbc.contains_key(apart(&database.value).0);
+        let is_external = self.external.contains_key(apart(&database.value).0);
         refuse_if(
             is_external,
             database.span.start,
@@ -202,7 +213,7 @@ impl Places {
             ));
         }
         let found = self.known_catalog(catalog);
-        self.jdbc.remove(name);
+        self.external.remove(name);
         self.databases.retain(|database| apart(database).0 != name);
         if if_exists { Ok(found.is_ok()) } else { found.map(|_| true) }
     }

@@ -14,7 +14,7 @@ use weir_types::declared::{Declaration, ObjectKind};
 
 use super::definition::TableDefinition;
 use super::dialect::{PARTITIONED_PREFIX, TABLE_PREFIX};
-use super::places::{CATALOG, DATABASE, DEFAULT_SCHEMA, Places, prefix};
+use super::places::{CATALOG, DATABASE, DEFAULT_SCHEMA, Places, apart, prefix};
 use super::postgres::Readings;
 use super::reader::{Reader, offset};
 use super::{characters, match_recognize, whole_table};
@@ -25,6 +25,7 @@ use crate::error::invalid;
 pub struct CatalogueNames {
     places: Places,
     relations: BTreeSet<String>,
+    external_catalogs: BTreeSet<String>,
 }
 
 /// A name in a text.
@@ -46,14 +47,30 @@ impl CatalogueNames {
     ) -> Self {
         let mut relations: BTreeSet<String> = materialized.map(str::to_owned).collect();
         let mut databases = Vec::new();
-        for Declaration { kind, name, .. } in declared {
+        let mut external_catalogs = BTreeSet::new();
+        for Declaration { kind, name, text, .. } in declared {
             match kind {
-                ObjectKind::Database => databases.push(name.clone()),
+                ObjectKind::Database => {
+                    databases.push(name.clone());
+                    external_catalogs.extend((!text.is_empty()).then(|| apart(name).0.to_owned()));
+                }
                 ObjectKind::Table | ObjectKind::View => drop(relations.insert(name.clone())),
                 ObjectKind::Function => {}
             }
         }
-        Self { places: Places::of(databases.into_iter()), relations }
+        Self { places: Places::of(databases.into_iter()), relations, external_catalogs }
+    }
+
+    /// Returns whether a statement creates a table in an external catalog. `database` is the current one.
+    pub fn creates_external_table(&self, statement: &str, database: &str) -> bool {
+        let Some(mut reader) = reader(statement).ok() else { return false };
+        let is_create = reader.words(&["CREATE", "TABLE"]);
+        reader.words(&["IF", "NOT", "EXISTS"]);
+        is_create
+            && reader.names().is_ok_and(|names| match &names[..] {
+                [catalog, _, _] => self.external_catalogs.contains(&catalog.value),
+                _ => self.external_catalogs.contains(apart(database).0),
+            })
     }
 
     /// Returns whether a table, a view or a materialized table has this name.

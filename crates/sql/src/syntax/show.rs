@@ -36,7 +36,7 @@ impl Reader<'_> {
             let named = if self.word("FROM") || self.word("IN") { Some(self.identifier()?) } else { None };
             let catalog = named.as_ref().map_or(Ok(self.places.catalog()), |named| self.places.known_catalog(named))?;
             let own = self.places.databases().map(|database| apart(database)).filter(|(of, _)| *of == catalog);
-            match self.places.jdbc_catalog(catalog) {
+            match self.places.external_catalog(catalog) {
                 Some(catalog) => Shown::Databases(catalog.clone()),
                 None => Shown::Names("database name", own.map(|(_, database)| database.to_owned()).collect()),
             }
@@ -49,7 +49,7 @@ impl Reader<'_> {
         } else if self.words(&["CREATE", "CATALOG"]) {
             let catalog = self.identifier()?;
             let name = self.places.known_catalog(&catalog)?;
-            let statement = match self.places.jdbc_catalog(name) {
+            let statement = match self.places.external_catalog(name) {
                 Some(catalog) => without_secrets(&catalog.statement()),
                 None => format!("CREATE CATALOG `{name}` WITH ('type' = 'generic_in_memory');"),
             };
@@ -77,7 +77,7 @@ impl Reader<'_> {
         self.expect_word("CATALOG")?;
         self.word("EXTENDED");
         let catalog = self.identifier()?;
-        let kind = if self.places.jdbc_catalog(&catalog.value).is_some() { "jdbc" } else { "generic_in_memory" };
+        let kind = self.places.external_catalog(&catalog.value).map_or("generic_in_memory", |it| it.kind.as_str());
         let said = format!("{}: {kind}", self.places.known_catalog(&catalog)?);
         Ok(StatementKind::Show(Show { what: Shown::Names("catalog", vec![said]), like: None }))
     }

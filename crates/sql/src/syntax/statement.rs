@@ -4,12 +4,14 @@ use std::cell::Cell;
 
 use sqlparser::ast::{Expr, Ident, Query};
 use sqlparser::tokenizer::Location;
+use weir_connector_kinds::catalog::CatalogChange;
 use weir_sql_visit::SyntaxTree;
 use weir_types::access::Secret;
 use weir_types::function::Language;
 
 use super::data_type::SqlType;
 use super::dialect::Dialect;
+use super::drop::DropReach;
 use super::jobs::JobStatement;
 use super::materialized::CreateMaterialized;
 use super::places::Places;
@@ -36,6 +38,7 @@ pub(crate) enum StatementKind {
         what: &'static str,
         name: Ident,
         if_exists: bool,
+        reach: DropReach,
     },
     /// The `CASCADE` of the preceding drops.
     Cascade,
@@ -66,6 +69,11 @@ pub(crate) enum StatementKind {
         name: Ident,
         cascade: bool,
         places: Places,
+    },
+    /// `CREATE DATABASE` or `DROP DATABASE` in an external catalog.
+    ExternalDatabase {
+        name: Ident,
+        change: CatalogChange,
     },
     Show(Show),
     Job(JobStatement),
@@ -133,6 +141,7 @@ impl StatementKind {
             | Self::SwapFunction(_)
             | Self::Places(_)
             | Self::DropDatabase { .. }
+            | Self::ExternalDatabase { .. }
             | Self::Show(_)
             | Self::Job(_)
             | Self::Replicate(_)
@@ -215,12 +224,12 @@ impl CreateTable {
 pub(crate) struct Alter {
     pub(crate) table: Ident,
     pub(crate) if_exists: bool,
-    pub(super) change: Change,
+    pub(crate) change: Change,
 }
 
 /// The change that an `ALTER TABLE` statement makes.
 #[derive(Clone, Debug)]
-pub(super) enum Change {
+pub(crate) enum Change {
     Rename(Ident),
     Set(Vec<(TableOption, Secret)>),
     Reset(Vec<String>),
@@ -238,7 +247,7 @@ pub(super) enum Change {
 
 /// The position of an added or modified column.
 #[derive(Clone, Debug)]
-pub(super) enum ColumnPosition {
+pub(crate) enum ColumnPosition {
     First,
     After(Ident),
 }
@@ -268,8 +277,8 @@ pub(crate) enum Shown {
         database: String,
         with_tables: bool,
     },
-    /// The databases of a JDBC catalog.
-    Databases(super::jdbc_catalog::JdbcCatalog),
+    /// The databases of an external catalog.
+    Databases(super::external_catalog::ExternalCatalog),
     /// The columns of a table.
     Columns(Ident),
     /// The CREATE statement of a table or view.

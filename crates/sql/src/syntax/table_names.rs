@@ -2,9 +2,10 @@
 
 use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
+use weir_connector_kinds::catalog::{CatalogChange, IfExists};
 use weir_types::Result;
 
-use super::jdbc_catalog::JdbcCatalog;
+use super::external_catalog::ExternalCatalog;
 use super::places::{DATABASE, DEFAULT_SCHEMA};
 use super::reader::Reader;
 use super::statement::StatementKind;
@@ -55,8 +56,13 @@ impl Reader<'_> {
         }
         let options = if self.word("WITH") { self.options()? } else { Vec::new() };
         let given = |key: &str| options.iter().find(|(option, _)| option.key == key).map(|(_, value)| value.reveal());
-        if given("type") == Some("jdbc") {
-            let definition = JdbcCatalog::new(&catalog, options)?;
+        let kind =
+            given("type").and_then(weir_connector_kinds::find).filter(|kind| kind.descriptor().catalog.is_some());
+        if kind.is_some() || given("type") == Some("jdbc") {
+            let definition = match kind {
+                Some(kind) => ExternalCatalog::of_connector(&catalog, kind, options),
+                None => ExternalCatalog::of_server(&catalog, options)?,
+            };
             if self.places.create_catalog(&catalog, &definition.database, if_not_exists)? {
                 self.places.attach(definition);
             }
@@ -66,7 +72,7 @@ impl Reader<'_> {
             let hint = "Declare the tables with CREATE TABLE.";
             return Err(unsupported(
                 catalog.span.start,
-                "a catalog 'type' other than 'generic_in_memory' and 'jdbc'",
+                "a catalog 'type' other than 'generic_in_memory', 'iceberg' and 'jdbc'",
                 hint,
             ));
         }
@@ -113,8 +119,29 @@ impl Reader<'_> {
         if self.word("WITH") {
             self.options()?;
         }
-        self.places.create(&database, if_not_exists)?;
+        self.created_database(database, if_not_exists)
+    }
+
+    fn created_database(&mut self, name: Ident, if_not_exists: bool) -> Result<StatementKind> {
+        if self.places.changeable_catalog(&name.value).is_some() {
+            let change = CatalogChange::CreateDatabase(if if_not_exists { IfExists::Keep } else { IfExists::Fail });
+            return Ok(StatementKind::ExternalDatabase { name, change });
+        }
+        self.places.create(&name, if_not_exists)?;
         Ok(StatementKind::Places(self.places.clone()))
+    }
+
+    pub(super) fn dropped_database(&mut self, name: Ident, if_exists: bool, cascade: bool) -> Result<StatementKind> {
+        if self.places.changeable_catalog(&name.value).is_some() {
+            return Ok(StatementKind::ExternalDatabase {
+                name,
+                change: CatalogChange::DropDatabase { if_exists, cascade },
+            });
+        }
+        if !self.places.remove(&name, if_exists)? {
+            return Ok(StatementKind::Nothing);
+        }
+        Ok(StatementKind::DropDatabase { name, cascade, places: self.places.clone() })
     }
 
     /// Parses the name of a database as PostgreSQL clients know it.
@@ -132,8 +159,7 @@ impl Reader<'_> {
         {
             return Err(unsupported(self.here(), "AUTHORIZATION of another user", "Omit it. You own what you create."));
         }
-        self.places.create(&schema, if_not_exists)?;
-        Ok(StatementKind::Places(self.places.clone()))
+        self.created_database(schema, if_not_exists)
     }
 
     /// Parses the rest of the statement after `ALTER DATABASE`. As in `CREATE DATABASE`, the options are ignored.
@@ -151,9 +177,6 @@ impl Reader<'_> {
         let name = self.database_name()?;
         let cascade = self.word("CASCADE");
         self.word("RESTRICT");
-        if !self.places.remove(&name, if_exists)? {
-            return Ok(StatementKind::Nothing);
-        }
-        Ok(StatementKind::DropDatabase { name, cascade, places: self.places.clone() })
+        self.dropped_database(name, if_exists, cascade)
     }
 }

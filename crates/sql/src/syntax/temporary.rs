@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::drop::DropReach;
 use super::places::prefix;
 use super::statement::{Alter, Change, Statement, StatementKind};
 
@@ -38,7 +39,8 @@ pub(crate) fn resolve(statements: Vec<Statement>) -> Vec<Statement> {
         if let StatementKind::CreateTable(table) = &statement.kind
             && table.replaces
         {
-            all.push(implied(StatementKind::Drop { what: "table", name: table.name.clone(), if_exists: true }));
+            let reach = if table.is_temporary { DropReach::Declaration } else { DropReach::EmptyTable };
+            all.push(implied(StatementKind::Drop { what: "table", name: table.name.clone(), if_exists: true, reach }));
         }
         all.push(statement);
         all.extend(after.map(implied));

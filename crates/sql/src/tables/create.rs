@@ -9,7 +9,7 @@ use sqlparser::tokenizer::Location;
 use weir_functions::types;
 use weir_types::Result;
 use weir_types::access::Secret;
-use weir_types::connector::{LATE_ROWS_TABLE, Partitions};
+use weir_types::connector::{LATE_ROWS_TABLE, PARTITIONED_BY, Partitions};
 use weir_types::graph::ConnectorSpec;
 
 use super::options::connector;
@@ -20,7 +20,8 @@ use crate::bind::{Context, Relation, Scope, Value, lengths};
 use crate::error::{invalid, nearest, start};
 use crate::relations::{Column, Origin, Role, Table, Watermark, substitute};
 use crate::syntax::data_type::SqlType;
-use crate::syntax::{ColumnKind, CreateTable, TableOption};
+use crate::syntax::places::DATABASE;
+use crate::syntax::{ColumnKind, CreateTable, TableOption, quoted};
 
 /// Builds the table that a `CREATE TABLE` statement declares.
 pub(crate) fn create(
@@ -42,11 +43,17 @@ pub(crate) fn create(
 
 fn with_connector(
     definition: &CreateTable,
-    connector: ConnectorSpec,
+    mut connector: ConnectorSpec,
     at: Location,
     time_zone: &str,
     functions: &FunctionCatalog,
 ) -> Result<Table> {
+    if let Some(keys) = connector.kind.descriptor().catalog {
+        let mut names = definition.name.value.rsplit('.');
+        for (key, name) in [(keys.table, names.next()), (keys.database, names.next())] {
+            connector.options.entry(key.to_owned()).or_insert_with(|| name.unwrap_or(DATABASE).to_owned());
+        }
+    }
     let late_rows_table = connector.options.get(LATE_ROWS_TABLE).cloned();
     let mut names = BTreeSet::new();
     for column in &definition.columns {
@@ -190,6 +197,11 @@ fn partition_columns(definition: &CreateTable, table: &mut Table) -> Result<()> 
     match table.kind().descriptor().partitions {
         Partitions::Folders => {}
         Partitions::Ignored => return Ok(()),
+        Partitions::Transforms => {
+            let columns = Vec::from_iter(definition.partitioned_by.iter().map(|name| quoted(&name.value)));
+            table.connector.options.insert(PARTITIONED_BY.to_owned(), columns.join(", "));
+            return Ok(());
+        }
         Partitions::None => {
             let exists = |name: &sqlparser::ast::Ident| position(table, &name.value, name.span.start).map(drop);
             return definition.partitioned_by.iter().try_for_each(exists);

@@ -57,7 +57,7 @@ pub(crate) fn is_ignored(key: &str) -> bool {
 }
 
 /// Returns whether this module accepts an option.
-pub(super) fn is_known(key: &str) -> bool {
+pub(crate) fn is_known(key: &str) -> bool {
     [IDLE_TIMEOUT, MAX_AHEAD, MAX_LAG, ALIGNMENT_GROUP, MAX_DRIFT, UPDATE_INTERVAL].contains(&key) || is_ignored(key)
 }
 

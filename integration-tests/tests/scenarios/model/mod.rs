@@ -68,7 +68,15 @@ impl Scenario {
         scenario.add_group(&mut generator(seed, "group"));
         scenario.add_cluster_events(&mut generator(seed, "cluster"));
         scenario.add_suspension(&mut generator(seed, "suspension"));
+        scenario.add_replication(&mut generator(seed, "replication"));
         scenario
+    }
+
+    fn add_replication(&mut self, random: &mut Random) {
+        let step = Step::Replicate((random.below(2) == 0).then(|| Process::draw(random)));
+        if random.below(4) == 0 && step.applies_to(&self.job()) {
+            self.steps.insert(random.below(self.steps.len() as u64) as usize, step);
+        }
     }
 
     /// Lets one of the updates meet a suspended job.

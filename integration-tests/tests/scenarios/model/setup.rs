@@ -10,7 +10,9 @@ use super::choice::{Choice, choices, generator, is_default};
 choices! {
     /// The connector of the tables `a` and `b`.
     Source {
-        Stream: 6,
+        Stream: 5,
+        /// The changes of tables that Iceberg's Java library writes with equality deletes.
+        Iceberg: 1,
         /// A monitored directory.
         Directory: 4,
         Kafka: 2,
@@ -72,7 +74,7 @@ choices! {
     /// With `Python`, user-defined aggregates replace most built-in ones.
     Aggregates { BuiltIn: 5, Python: 1, }
     SinkMode { Changelog: 1, Upsert: 3, Append: 5, }
-    Sink { Stream: 4, Directory: 4, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 1, Search: 2, Bucket: 1, Http: 0, }
+    Sink { Stream: 4, Directory: 3, Iceberg: 1, Kafka: 2, Postgres: 4, MySql: 1, UpsertKafka: 1, Search: 2, Bucket: 1, Http: 0, }
     /// With `Spanning`, a part file continues across checkpoints. With `Compacted`, one subtask writes all files.
     PartFiles { PerCheckpoint: 1, Spanning: 2, Compacted: 1, }
     Delivery { ExactlyOnce: 3, AtLeastOnce: 1, }
@@ -209,7 +211,9 @@ impl Setup {
     pub(crate) fn is_valid(&self) -> bool {
         let layout_fits = match self.layout {
             Layout::OnePartition => true,
-            Layout::UnevenPartitions => !self.source.is_database() && self.source != Source::Bucket,
+            Layout::UnevenPartitions => {
+                !self.source.is_database() && !matches!(self.source, Source::Bucket | Source::Iceberg)
+            }
             Layout::FilePerRow => self.source == Source::Directory,
         };
         let input_fits = match self.operation {
@@ -240,7 +244,7 @@ impl Setup {
                 self.delivery == Delivery::ExactlyOnce
                     && (self.part_files != PartFiles::Spanning || self.interval == Interval::Short)
             }
-            Sink::Bucket => self.delivery == Delivery::ExactlyOnce && is_default(&self.part_files),
+            Sink::Bucket | Sink::Iceberg => self.delivery == Delivery::ExactlyOnce && is_default(&self.part_files),
             Sink::Search | Sink::Http => self.delivery == Delivery::AtLeastOnce && is_default(&self.part_files),
             _ => is_default(&self.part_files),
         };
@@ -395,7 +399,11 @@ impl Source {
     }
 
     pub(crate) fn has_updates(self) -> bool {
-        self.is_database() || matches!(self, Self::ChangeStream | Self::UpsertKafka)
+        self.is_database() || matches!(self, Self::ChangeStream | Self::UpsertKafka | Self::Iceberg)
+    }
+
+    pub(crate) fn has_key(self) -> bool {
+        self.has_updates() && self != Self::ChangeStream
     }
 }
 

@@ -68,6 +68,8 @@ pub(crate) enum Step {
     Migrate(Migration),
     /// Copies the captured tables again while the job is fed, and may kill a process meanwhile.
     Resync(Option<(Process, UpdateState)>),
+    /// Lets a second job replicate the captured database through a migration, and may kill a process meanwhile.
+    Replicate(Option<Process>),
     /// Kills a process, feeds the job, and starts the process again.
     Kill(Process),
     Crash(CheckpointStage),
@@ -176,6 +178,7 @@ impl Step {
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
             Self::Resync(_) if setup.conversion == Conversion::RoundTrip => false,
             Self::Resync(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
+            Self::Replicate(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
             Self::Kill(_) | Self::Crash(_) | Self::Outage => tolerates_faults,
@@ -205,6 +208,7 @@ impl Step {
             Self::Rescale(_) => vec!["step=Rescale".to_owned()],
             Self::CancelUpdate(_, state) => vec![format!("step=CancelUpdate({state:?})")],
             Self::EditGroup(_) => vec!["step=EditGroup".to_owned()],
+            Self::Replicate(_) => vec!["step=Replicate".to_owned()],
             Self::Resync(_) => vec!["step=Resync".to_owned()],
             Self::Update(edits, fault) => {
                 let fault = fault.map(|fault| match fault {

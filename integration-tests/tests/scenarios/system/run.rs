@@ -2,6 +2,7 @@
 
 mod cluster_events;
 mod groups;
+mod replication;
 mod resyncs;
 mod snapshots;
 mod updates;
@@ -205,6 +206,7 @@ impl<'a> Run<'a> {
             Step::Rollback => return self.roll_back(),
             Step::Migrate(migration) => return self.migrate(*migration),
             Step::Resync(kill) => return self.resync(*kill),
+            Step::Replicate(kill) => self.replicate(*kill)?,
             Step::Kill(process) => {
                 self.deployment.kill(*process);
                 if *process != Process::Store {

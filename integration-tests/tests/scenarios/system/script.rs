@@ -7,7 +7,7 @@ use crate::model::job::Job;
 use crate::model::query::{Dialect, views};
 use crate::model::setup::{
     Aggregates, BadInput, Barriers, Checkpoints, Function, Input, Interval, Materialized, MiniBatches, Restarts, Setup,
-    SinkMode, Source, Ttl, Watermarks,
+    SinkMode, Ttl, Watermarks,
 };
 
 /// The stream that receives dead letters.
@@ -96,7 +96,7 @@ pub(super) fn script(
             "CREATE TABLE {prefix}{table} (id BIGINT, code BIGINT, j {integer}, k {integer}, g {integer}, v {integer}, \
              {processing_time}ts AS TO_TIMESTAMP_LTZ({id} * 1000, 3), WATERMARK FOR ts AS ts - INTERVAL '{WATERMARK_DELAY}' SECOND{}) \
              WITH ({}{options});",
-            key_clause((setup.source.is_database() || setup.source == Source::UpsertKafka).then(|| primary_key(setup))),
+            key_clause(setup.source.has_key().then(|| primary_key(setup))),
             origin.options(table, job)
         ));
     }

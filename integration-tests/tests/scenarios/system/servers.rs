@@ -11,6 +11,7 @@ use weir_testkit::database::{DatabaseServer, PASSWORD, Product};
 use weir_testkit::duckdb::DuckDb;
 use weir_testkit::functions::has_python;
 use weir_testkit::http_service::HttpService;
+use weir_testkit::iceberg::RestCatalog;
 use weir_testkit::object_store::{Fault, ObjectServer};
 use weir_testkit::programs::installed;
 use weir_testkit::search::SearchServer;
@@ -30,6 +31,7 @@ pub(crate) struct Servers {
     postgres: OnceLock<DatabaseServer>,
     mysql: OnceLock<DatabaseServer>,
     search: OnceLock<SearchServer>,
+    iceberg: OnceLock<RestCatalog>,
     http: OnceLock<HttpService>,
     bucket: OnceLock<ObjectServer>,
     pub(super) runtime: Runtime,
@@ -45,6 +47,7 @@ impl Servers {
             postgres: OnceLock::new(),
             mysql: OnceLock::new(),
             search: OnceLock::new(),
+            iceberg: OnceLock::new(),
             http: OnceLock::new(),
             bucket: OnceLock::new(),
             runtime: Runtime::new().expect("a runtime"),
@@ -63,6 +66,7 @@ impl Servers {
                     || matches!(sink, Sink::Kafka | Sink::UpsertKafka),
             ),
             ("opensearch", sink == Sink::Search),
+            ("iceberg", source == Source::Iceberg || sink == Sink::Iceberg),
             ("minio", has_bucket),
             ("pyarrow", has_bucket),
             ("postgres", scenario.setup.uses_postgres() || scenario.has_edit(Edit::ChangeInput)),
@@ -86,6 +90,16 @@ impl Servers {
 
     pub(super) fn search(&self) -> &SearchServer {
         self.search.get_or_init(|| SearchServer::start().expect("OpenSearch"))
+    }
+
+    pub(super) fn iceberg(&self) -> &RestCatalog {
+        self.iceberg.get_or_init(|| RestCatalog::start().expect("an Iceberg catalog"))
+    }
+
+    /// Returns the options of a table in the database `db` of the catalog, which is addressed as `host`.
+    pub(super) fn iceberg_options(&self, table: &str, host: &str) -> String {
+        let uri = self.iceberg().uri().replace("127.0.0.1", host);
+        format!("'connector' = 'iceberg', 'uri' = '{uri}', 'catalog-database' = 'db', 'catalog-table' = '{table}'")
     }
 
     pub(super) fn http(&self) -> &HttpService {
@@ -145,6 +159,9 @@ impl Servers {
             (1..=kafka.nodes()).for_each(|node| if is_available { kafka.restart(node) } else { kafka.kill(node) });
         }
         if let Some(server) = self.search.get() {
+            if is_available { server.restart() } else { server.kill() }
+        }
+        if let Some(server) = self.iceberg.get() {
             if is_available { server.restart() } else { server.kill() }
         }
         if let Some(server) = self.http.get() {

@@ -77,6 +77,7 @@ pub(super) fn create<'a>(
             servers.search().request("PUT", &format!("/{name}"), settings).expect("a new index");
             Box::new(SearchIndex { servers, name: name.to_owned() })
         }
+        Sink::Iceberg => Box::new(IcebergTable { servers, name: name.to_owned() }),
         Sink::Http => Box::new(HttpReceiver { servers, path: format!("/{name}"), mode }),
         Sink::Bucket => Box::new(BucketDirectory { servers, name: name.to_owned() }),
         Sink::Postgres => table(Product::Postgres),
@@ -234,6 +235,25 @@ impl Destination for SearchIndex<'_> {
         let found = request("_search?size=1000000&filter_path=hits.hits._source");
         let hits = found["hits"]["hits"].as_array().into_iter().flatten();
         materialize(&hits.map(|hit| hit["_source"].clone()).collect::<Vec<_>>(), SinkMode::Append)
+    }
+}
+
+struct IcebergTable<'a> {
+    servers: &'a Servers,
+    name: String,
+}
+
+impl Destination for IcebergTable<'_> {
+    fn options(&self, job: &Job) -> String {
+        self.servers.iceberg_options(&self.name, job.sink_host)
+    }
+
+    fn read(&self, _: &Cluster) -> Table {
+        parse_table(&self.servers.iceberg().rows(&format!("db.{}", self.name)), '|')
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        self.servers.iceberg().leftovers(&format!("db.{}", self.name))
     }
 }
 

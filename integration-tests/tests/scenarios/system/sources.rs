@@ -49,6 +49,11 @@ pub(super) trait Origin {
         panic!("{migration:?} needs a database");
     }
 
+    /// Returns the database that has the tables, if they are captured.
+    fn database(&self) -> Option<&Database<'_>> {
+        None
+    }
+
     /// Changes the password with which jobs log in, if the system has one.
     fn change_password(&mut self) {}
 
@@ -78,6 +83,7 @@ pub(super) fn open<'a>(setup: &Setup, servers: &'a Servers, cluster: &Cluster, p
             Box::new(UpsertTopics { servers, prefix: prefix.to_owned(), partitions, key: primary_key(setup) })
         }
         Source::Bucket => Box::new(BucketDirectories { servers, prefix: prefix.to_owned() }),
+        Source::Iceberg => Box::new(IcebergTables { servers, prefix: prefix.to_owned(), key: primary_key(setup) }),
         Source::PostgresCdc => Box::new(captured(Product::Postgres)),
         Source::MySqlCdc => Box::new(captured(Product::MySql)),
     }
@@ -319,6 +325,45 @@ impl Origin for BucketDirectories<'_> {
     }
 }
 
+struct IcebergTables<'a> {
+    servers: &'a Servers,
+    prefix: String,
+    key: &'static str,
+}
+
+impl Origin for IcebergTables<'_> {
+    fn create(&self, _: &Cluster, table: &str) {
+        self.servers
+            .iceberg()
+            .create(&format!("db.{}{table}", self.prefix), "id:long,code:long,j:int,k:int,g:int,v:int");
+    }
+
+    fn options(&self, table: &str, job: &Job) -> String {
+        let options = self.servers.iceberg_options(&format!("{}{table}", self.prefix), job.source_host);
+        format!("{options}, 'streaming' = 'true', 'monitor-interval' = '200 ms'")
+    }
+
+    fn write(&self, _: &Cluster, table: &str, changes: &[Change]) {
+        let line = |change: &Change| {
+            let Row { id, code, j, k, g, v, .. } = change.row();
+            let sign = if matches!(change, Change::Delete(_)) { '-' } else { '+' };
+            format!("{sign}|{id}|{code}|{j}|{k}|{g}|{}", json!(v))
+        };
+        self.servers.iceberg().upsert(
+            &format!("db.{}{table}", self.prefix),
+            self.key,
+            &Vec::from_iter(changes.iter().map(line)),
+        );
+    }
+
+    fn leftovers(&self) -> Vec<String> {
+        ["a", "b"]
+            .iter()
+            .flat_map(|table| self.servers.iceberg().leftovers(&format!("db.{}{table}", self.prefix)))
+            .collect()
+    }
+}
+
 struct CapturedTables<'a> {
     database: Database<'a>,
     key: &'static str,
@@ -381,6 +426,10 @@ impl Origin for CapturedTables<'_> {
             ),
             (Migration::Truncate, _) => "TRUNCATE a".to_owned(),
         });
+    }
+
+    fn database(&self) -> Option<&Database<'_>> {
+        Some(&self.database)
     }
 
     fn change_password(&mut self) {

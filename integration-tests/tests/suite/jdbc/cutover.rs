@@ -41,10 +41,10 @@ fn an_application_moves_to_its_target(from: Product, to: Product) {
         let steps = reply["steps"].as_array().expect("steps").iter().filter(|step| step["outcome"] == outcome);
         steps.map(|step| step["object"].clone()).collect::<Vec<Value>>()
     };
-    target.sql("DELETE FROM orders");
+    target.sql("UPDATE orders SET owner = 2");
     let rejection = site.cluster.weir(&["cutover", job]).stderr;
-    assert!(rejection.contains("lack rows: shop.orders"), "{rejection}");
-    target.sql("INSERT INTO orders VALUES (1, 1)");
+    assert!(rejection.contains("differ from their targets: shop.orders"), "{rejection}");
+    target.sql("UPDATE orders SET owner = 1");
     let is_native = (from, to) == (Product::Postgres, Product::Postgres);
     let planned = objects(&["--plan"], "planned");
     assert_eq!(planned.len(), if is_native { 8 } else { 5 }, "{planned:?}");
@@ -61,7 +61,7 @@ fn an_application_moves_to_its_target(from: Product, to: Product) {
     target.sql("INSERT INTO users (email) VALUES ('c'); INSERT INTO orders (owner) VALUES (3)");
     assert_eq!(target.sql("SELECT MAX(id) FROM users; SELECT MAX(id) FROM orders"), ["3", "3"]);
     assert!(target.try_sql("INSERT INTO users (email) VALUES ('a')").is_err());
-    assert_eq!(objects(&[], "copied"), Vec::<Value>::new(), "no sequence goes back");
+    assert_eq!(objects(&["--skip-comparison"], "copied"), Vec::<Value>::new(), "no sequence goes back");
     if is_native {
         target.sql(r#"INSERT INTO users (email) VALUES ('a') ON CONFLICT ON CONSTRAINT "One address" DO NOTHING"#);
         assert_eq!(target.sql("SELECT nextval('invoices')"), ["71"]);

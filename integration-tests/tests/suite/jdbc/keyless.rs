@@ -55,10 +55,14 @@ fn equal_rows_keep_their_number(product: Product) {
         follows(&site, "*");
     }
     assert_eq!(site.cluster.weir(&["resync", job, "shop.history", "--check"]).code, 0);
+    site.cluster.weir_json(&["cutover", job]);
 
     // The view would prevent a new target.
     target.sql("CREATE VIEW report AS SELECT item FROM history");
     site.server.sql(&format!("ALTER TABLE shop.history ADD flag INT DEFAULT 1, DROP day; {}", changes(3)));
+    let new_row = "SELECT flag FROM history WHERE flag = 1 LIMIT 1";
+    becomes(false, || target.try_sql(new_row).unwrap_or_default().is_empty());
+    assert_eq!(target.sql("SELECT COUNT(*) FROM history WHERE flag IS NULL"), ["0"], "no row has two forms");
     follows(&site, "item, note, amount, flag");
     site.server.sql(&format!("ALTER TABLE shop.history RENAME amount TO total; {}", changes(4)));
     follows(&site, "item, note, total, flag");

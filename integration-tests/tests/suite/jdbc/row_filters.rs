@@ -65,10 +65,13 @@ fn padded_strings_and_numbers_without_a_precision_compare_as_in_postgres() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
     site.server.sql(
         "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY, region CHAR(3), price NUMERIC);
-         INSERT INTO shop.t VALUES (1, 'EU', 100.5), (2, 'EU', 100), (3, 'US', 200), (4, 'EU', 1000.250)",
+         INSERT INTO shop.t VALUES (1, 'EU', 100.5), (2, 'EU', 100), (3, 'US', 200), (4, 'EU', 1000.250),
+             (5, 'EU', 'NaN'), (6, 'EU', '-Infinity'), (7, 'EU', 1e30), (8, 'EU', -1e30), (9, 'EU', NULL)",
     );
     let condition = "region = 'EU' AND price > 100";
-    await_filtered(site, &submit(&site.cluster, &script(site, "t", condition), &[]), "t", condition);
+    let job = &submit(&site.cluster, &script(site, "t", condition), &[]);
+    await_filtered(site, job, "t", condition);
+    site.cluster.weir_json(&["cutover", job]);
 }
 
 #[test]

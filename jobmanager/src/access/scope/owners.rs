@@ -65,13 +65,13 @@ impl AccessScope {
         if let Ok(Some(stream)) = stream(table) {
             self.check_stream(&stream)?;
         }
-        if bounds::paths(table).next().is_some() {
+        if bounds::has_files(table) {
             self.is_bounded()?;
         }
         Ok(())
     }
 
-    /// Returns the owner of the JDBC catalog to which a database belongs.
+    /// Returns the owner of the external catalog to which a database belongs.
     fn catalog_owner(&self, state: &State, database: &str) -> Option<String> {
         let prefix = &database[..=database.find('.')?];
         state.declared.iter().find_map(|(namespace, record)| {

@@ -411,10 +411,14 @@ struct CutoverRequest {
     /// Return the statements and change nothing.
     #[serde(default)]
     plan_only: bool,
+    /// Do not compare the rows of the targets with those of the source.
+    #[serde(default)]
+    skip_comparison: bool,
 }
 
 async fn cut_over(call: ApiCall, scope: NameScope, body: CutoverRequest) -> Result<Json<Cutover>> {
-    let request = pb::CutOverRequest { job: call.path("job"), namespace: scope.namespace, plan_only: body.plan_only };
+    let CutoverRequest { plan_only, skip_comparison } = body;
+    let request = pb::CutOverRequest { job: call.path("job"), namespace: scope.namespace, plan_only, skip_comparison };
     Ok(Json(Cutover::from(&rpc!(call.cut_over(request))?)))
 }
 

@@ -13,6 +13,7 @@ use weir_types::deployment::Placement;
 use weir_types::ids::{Attempt, JobId, OperatorUid, SnapshotId};
 use weir_types::job::JobChange;
 use weir_types::output::Settlement;
+use weir_types::snapshot::SnapshotState;
 use weir_types::transaction::SinkTransaction;
 use weir_types::{Code, Error, Result};
 
@@ -21,7 +22,7 @@ use crate::cluster::metadata::Machine;
 use crate::leader::context::Services;
 use crate::leader::prepare;
 use crate::tables::renewal::{NewerTables, renew_ended};
-use crate::tables::{output, sources};
+use crate::tables::{output, sources, tags};
 
 /// The job from whose snapshot a job starts, and whose remaining output it takes care of before its first attempt.
 pub(super) enum FormerWriter {
@@ -117,6 +118,15 @@ impl TableIo {
         // start from old offsets and repeat its exactly-once output.
         if settled.is_ok() && record.output.ending == Some(JobChange::Finish) {
             sources::finish(&self.store, &record).await;
+        }
+        if settled.is_ok() {
+            // A savepoint that has failed, or has been deleted meanwhile, has still left its tag in the transactions.
+            for savepoint in tags::committed_savepoints(&self.store, &record) {
+                let is_kept = |entry: &SnapshotEntry| entry.state == SnapshotState::Completed;
+                if !self.node.read(|machine| machine.0.snapshots.get(&savepoint).is_some_and(is_kept)) {
+                    tags::release(&self.store, &record, savepoint.as_str()).await;
+                }
+            }
         }
         Event::OutputSettled { job: record.id, settlement, settled }
     }

@@ -51,23 +51,13 @@ struct Cutover<'a> {
 /// prevent the others.
 ///
 /// # Errors
-/// `FAILED_PRECONDITION` if the targets are topics or are incomplete, or the error of a connection.
+/// `FAILED_PRECONDITION` if the targets are topics or are parked, or the error of a connection.
 pub async fn cut_over(
     (source, target): (&ConnectorSpec, &ConnectorSpec),
     plan: &Replication,
     is_plan_only: bool,
 ) -> Result<Vec<CutoverStep>> {
-    if plan.discovery.target == TargetKind::Topics {
-        return Err(Error::new(Code::FailedPrecondition, "topics have no indexes and no sequences"));
-    }
-    if !plan.parked.is_empty() {
-        let names: Vec<_> = plan.parked.iter().map(ReplicatedTable::qualified_name).collect();
-        let message = format!("the targets of these parked tables are outdated: {}", discovery::listed(&names));
-        return Err(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show JOB` has the reasons."));
-    }
-    if !is_plan_only {
-        check_plan_is_current(source, plan).await?;
-    }
+    check_targets(plan)?;
     let mut source = discovery::connect(source).await?;
     let mut target = crate::jdbc::connect(target).await?;
     target.limit_lock_waits(LOCK_TIMEOUT).await?;
@@ -78,9 +68,6 @@ pub async fn cut_over(
         pairs.push(TablePair { table, source: described, target: target.describe(&name).await? });
     }
     let mut cutover = Cutover { plan, source, target, is_plan_only, steps: Vec::new() };
-    if !is_plan_only {
-        cutover.check_row_counts(&pairs).await?;
-    }
     // MySQL can only number a column that has an index.
     for pair in &pairs {
         cutover.copy_generated_columns(pair).await?;
@@ -92,8 +79,24 @@ pub async fn cut_over(
     Ok(cutover.steps)
 }
 
+fn check_targets(plan: &Replication) -> Result<()> {
+    if !matches!(plan.discovery.target, TargetKind::Database(_)) {
+        return Err(Error::new(Code::FailedPrecondition, "topics and Iceberg tables have no indexes and no sequences"));
+    }
+    if !plan.parked.is_empty() {
+        let names: Vec<_> = plan.parked.iter().map(ReplicatedTable::qualified_name).collect();
+        let message = format!("the targets of these parked tables are outdated: {}", discovery::listed(&names));
+        return Err(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show JOB` has the reasons."));
+    }
+    Ok(())
+}
+
 /// Rejects a source that has tables or columns which the job does not replicate yet.
-async fn check_plan_is_current(source: &ConnectorSpec, plan: &Replication) -> Result<()> {
+///
+/// # Errors
+/// `FAILED_PRECONDITION`, which names the tables, or the error of a connection.
+pub async fn check_plan_is_current(source: &ConnectorSpec, plan: &Replication) -> Result<()> {
+    check_targets(plan)?;
     let found = Box::pin(discovery::discover(source, &plan.discovery, &plan.tables)).await?;
     found.check_keys()?;
     let evolution = evolve(plan, &found.tables, &Constraints::default())?;
@@ -102,44 +105,17 @@ async fn check_plan_is_current(source: &ConnectorSpec, plan: &Replication) -> Re
     if names.is_empty() {
         Ok(())
     } else {
-        Err(incomplete("the job has not applied the changes of these tables", &names))
+        Err(incomplete_targets("the job has not applied the changes of these tables", &names))
     }
 }
 
-fn incomplete(reason: &str, tables: &[String]) -> Error {
+/// Returns the error of a cutover whose targets are not ready.
+pub fn incomplete_targets(reason: &str, tables: &[String]) -> Error {
     Error::new(Code::FailedPrecondition, format!("{reason}: {}", discovery::listed(tables)))
-        .with_hint("Stop the application's writes, and wait until `weir resync JOB --check` reports no differences.")
-}
-
-async fn row_count(session: &mut Session, table: &TableDescription) -> Result<u64> {
-    let dialect = session.dialect();
-    let name = dialect.quote_table(&table.name);
-    // The rows of a PostgreSQL table's inheritance children have targets of their own.
-    let own_rows = match (dialect, table.oid) {
-        (Dialect::Postgres, Some(oid)) => {
-            format!("WHERE tableoid = {oid} OR pg_partition_root({oid}::oid) IS NOT NULL")
-        }
-        _ => String::new(),
-    };
-    session
-        .strings(&format!("SELECT COUNT(*) FROM {name} {own_rows}"))
-        .await?
-        .concat()
-        .parse()
-        .map_err(|_| malformed_catalog())
+        .with_hint("Stop the application's writes, and repeat the command. `weir resync JOB --check` lists the rows.")
 }
 
 impl Cutover<'_> {
-    async fn check_row_counts(&mut self, pairs: &[TablePair<'_>]) -> Result<()> {
-        let mut lacking = Vec::new();
-        for pair in pairs.iter().filter(|pair| self.plan.discovery.filters_of(pair.table).is_empty()) {
-            if row_count(&mut self.source, &pair.source).await? > row_count(&mut self.target, &pair.target).await? {
-                lacking.push(pair.table.qualified_name());
-            }
-        }
-        if lacking.is_empty() { Ok(()) } else { Err(incomplete("the targets of these tables lack rows", &lacking)) }
-    }
-
     fn is_between_postgres(&self) -> bool {
         [&self.source, &self.target].iter().all(|session| session.dialect() == Dialect::Postgres)
     }

@@ -11,11 +11,10 @@ use arrow::datatypes::{TimestampMicrosecondType, TimestampNanosecondType};
 use arrow_schema::{DataType, Fields, TimeUnit};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
+use weir_formats::parquet::batches::Batches;
+use weir_formats::parquet::input::ParquetInput;
 use weir_formats::parquet::{fields, footer, guarded};
 use weir_types::{Code, Error, Result};
-
-use super::batches::Batches;
-use super::input::ParquetInput;
 
 const BATCH_ROWS: usize = 8192;
 
@@ -54,7 +53,7 @@ fn nanosecond_sum(file: &ParquetInput, metadata: &ArrowReaderMetadata, place: us
         file.select(metadata.metadata().row_groups(), &columns);
         let mut batches = Batches::new(Arc::new(file.clone()), metadata, columns, 0, BATCH_ROWS)?;
         let mut sum = 0_i64;
-        while let Some(rows) = batches.next()? {
+        while let Some(rows) = batches.next_batch()? {
             sum = rows.columns().iter().map(|column| sum_of(column.to_data())).fold(sum, i64::wrapping_add);
         }
         Ok(sum)

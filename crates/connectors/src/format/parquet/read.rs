@@ -7,13 +7,13 @@ use arrow_schema::{FieldRef, Fields, Schema, SchemaRef};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ArrowReaderMetadata;
 use parquet::errors::ParquetError;
+use weir_formats::parquet::batches::Batches;
+use weir_formats::parquet::input::ParquetInput;
 use weir_formats::parquet::{fields, footer, guarded};
 use weir_storage::FileReader;
 use weir_types::{Code, Error, Result};
 
-use super::batches::Batches;
 use super::fit::{self, Rounding};
-use super::input::ParquetInput;
 use super::pruning::{RowGroupFilter, SkippedRows};
 use super::{calendar, int96};
 use crate::format::{DecodeError, strict};
@@ -138,7 +138,7 @@ impl Reader {
     /// # Errors
     /// `MALFORMED_RECORD` if the file is damaged or its values do not fit the table's types.
     pub(crate) fn next(&mut self) -> Result<Option<RecordBatch>> {
-        let read = guarded(|| match self.batches.next()? {
+        let read = guarded(|| match self.batches.next_batch()? {
             None if self.position < self.row_count => {
                 Err(ParquetError::General(format!("it ends after {} of its {} rows", self.position, self.row_count)))
             }

@@ -67,7 +67,13 @@ fn value_of(column: &ReplicatedColumn) -> Option<String> {
         .filter(|_| column.sql_type == "STRING" && !column.source_type.ends_with(']'))?
     {
         "character" | "bpchar" => Some(format!("RTRIM({name})")),
-        "numeric" | "decimal" => Some(format!("CAST({name} AS DECIMAL(38, 18))")),
+        "numeric" | "decimal" => {
+            // PostgreSQL sorts NaN above all numbers.
+            let limit = format!("CAST('{}.{}' AS DECIMAL(38, 18))", "9".repeat(20), "9".repeat(18));
+            let beyond_range =
+                format!("CASE WHEN {name} LIKE '-%' THEN -{limit} WHEN {name} IS NOT NULL THEN {limit} END");
+            Some(format!("COALESCE(TRY_CAST({name} AS DECIMAL(38, 18)), {beyond_range})"))
+        }
         _ => None,
     }
 }

@@ -54,7 +54,8 @@ impl Run<'_> {
 
     /// Returns whether the manual allows a rejection: the query needs past changes, or a sink cannot be read back.
     fn may_reject_resync(&self, failure: &Failure) -> bool {
-        let is_readable = matches!(self.job.setup.sink, Sink::Postgres | Sink::MySql);
+        let is_readable = matches!(self.job.setup.sink, Sink::Postgres | Sink::MySql)
+            || (self.job.setup.sink == Sink::Iceberg && self.job.setup.is_idempotent());
         failure.detail.contains("cannot be resynchronised")
             && (failure.detail.contains("needs past changes") || (!is_readable && failure.detail.contains("read back")))
     }

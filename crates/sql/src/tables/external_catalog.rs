@@ -1,4 +1,4 @@
-//! Resolves names in JDBC catalogs. The planner requests each description from its caller, as it does for
+//! Resolves names in external catalogs. The planner requests each description from its caller, as it does for
 //! [files](super::inferred).
 
 use sqlparser::ast::Ident;
@@ -10,17 +10,17 @@ use weir_types::access::Secret;
 use super::inferred::SchemaRequest;
 use super::{Catalog, Entry, create, options};
 use crate::syntax::data_type::parse_type;
-use crate::syntax::jdbc_catalog::JdbcCatalog;
+use crate::syntax::external_catalog::ExternalCatalog;
 use crate::syntax::{ColumnDefinition, ColumnKind, CreateTable, TableOption};
 
 const START: Location = Location { line: 1, column: 1 };
 
 impl Catalog {
-    /// Returns the definition of a table in a JDBC catalog, or `None` if the name is not in such a catalog.
+    /// Returns the definition of a table in an external catalog, or `None` if the name is not in such a catalog.
     pub(crate) fn database_definition(&self, name: &Ident) -> Result<Option<CreateTable>> {
         let parts: Vec<&str> = name.value.splitn(3, '.').collect();
         let [catalog, database, table] = parts[..] else { return Ok(None) };
-        let Some(catalog) = self.places.jdbc_catalog(catalog) else { return Ok(None) };
+        let Some(catalog) = self.places.external_catalog(catalog) else { return Ok(None) };
         let at = name.span.start;
         let mut definition = CreateTable::named(name.clone(), at);
         definition.options = catalog.table_options(database, table)?;
@@ -33,11 +33,17 @@ impl Catalog {
                 written: written.clone(),
             });
         }
+        schema.warnings.iter().for_each(|warning| self.remark(format!("table {}: {warning}", name.value)));
+        for (key, value) in &schema.options {
+            definition.options.retain(|(option, _)| option.key != *key);
+            let option = TableOption { key: key.clone(), location: at, value_location: at, source: None };
+            definition.options.push((option, Secret::new(value)));
+        }
         definition.primary_key = schema.primary_key.iter().map(|column| Ident::with_span(name.span, column)).collect();
         Ok(Some(definition))
     }
 
-    /// Returns a table of a JDBC catalog. All uses of one table share a source.
+    /// Returns a table of an external catalog. All uses of one table share a source.
     pub(super) fn database_table(&self, name: &Ident) -> Result<Option<Entry>> {
         let Some(definition) = self.database_definition(name)? else { return Ok(None) };
         // The time zone affects only computed columns.
@@ -49,14 +55,14 @@ impl Catalog {
         Ok(known.get(&name.value).cloned())
     }
 
-    /// Lists the tables of a database in a JDBC catalog, or the catalog's databases if `database` is `None`.
-    pub(crate) fn database_names(&self, catalog: &JdbcCatalog, database: Option<&str>) -> Result<Vec<String>> {
+    /// Lists the tables of a database in an external catalog, or the catalog's databases if `database` is `None`.
+    pub(crate) fn database_names(&self, catalog: &ExternalCatalog, database: Option<&str>) -> Result<Vec<String>> {
         Ok(self.requested_schema(listing_request(catalog, database)?, START)?.names.clone())
     }
 }
 
 /// Returns the request behind [`Catalog::database_names`].
-pub(crate) fn listing_request(catalog: &JdbcCatalog, database: Option<&str>) -> Result<SchemaRequest> {
+pub(crate) fn listing_request(catalog: &ExternalCatalog, database: Option<&str>) -> Result<SchemaRequest> {
     let listed = if database.is_some() { "tables" } else { "databases" };
     let mut request = request(&catalog.table_options(database.unwrap_or(&catalog.database), listed)?, START)?;
     request.connector.set(&LISTING, &listed.to_owned());

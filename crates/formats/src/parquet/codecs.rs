@@ -3,9 +3,9 @@
 
 use std::io::{self, Read};
 
+use super::thrift::malformed;
 use parquet::basic::Compression;
 use parquet::column::page::Page;
-use weir_formats::parquet::thrift::malformed;
 
 /// Replaces the data of a page with its `size` decompressed bytes.
 pub(super) fn decompress(page: &mut Page, codec: Compression, size: usize) -> io::Result<()> {

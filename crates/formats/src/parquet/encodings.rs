@@ -2,7 +2,7 @@
 
 use std::io;
 
-use weir_formats::parquet::thrift::{malformed, varint};
+use super::thrift::{malformed, varint};
 
 /// The maximum number of strings in a delta-encoded page. The decoder stores all of their lengths.
 const DELTA_STRINGS_MAX: u64 = 1 << 24;

@@ -24,7 +24,7 @@ const BATCH_BYTES: u64 = 4 << 20;
 const SHRINK_FACTOR: u64 = 4;
 
 /// The batches of one file.
-pub(super) struct Batches<R> {
+pub struct Batches<R> {
     source: PageSource<R>,
     levels: FieldLevels,
     decoder: Option<ParquetRecordBatchReader>,
@@ -36,7 +36,10 @@ pub(super) struct Batches<R> {
 
 impl<R: ChunkReader + 'static> Batches<R> {
     /// Prepares to read `columns` from the row `position` on, with at most `rows_max` rows per batch.
-    pub(super) fn new(
+    ///
+    /// # Errors
+    /// If the columns cannot be decoded.
+    pub fn new(
         file: Arc<R>,
         metadata: &ArrowReaderMetadata,
         columns: ProjectionMask,
@@ -62,7 +65,10 @@ impl<R: ChunkReader + 'static> Batches<R> {
     }
 
     /// Returns the next batch, or `None` at the end of the file.
-    pub(super) fn next(&mut self) -> Result<Option<RecordBatch>> {
+    ///
+    /// # Errors
+    /// If a page is damaged or too large.
+    pub fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         loop {
             let mut decoder = match self.decoder.take() {
                 Some(decoder) => decoder,

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use weir_formats::parquet::thrift::{DEPTH_MAX, I32, STOP, malformed, next_field, non_negative, skip};
+use super::thrift::{DEPTH_MAX, I32, STOP, malformed, next_field, non_negative, skip};
 
 const INDEX_PAGE: u64 = 1;
 

@@ -5,10 +5,10 @@
 
 use std::io;
 
+use super::thrift::malformed;
 use parquet::basic::{Encoding, Type};
 use parquet::column::page::Page;
 use parquet::schema::types::{ColumnDescPtr, ColumnDescriptor};
-use weir_formats::parquet::thrift::malformed;
 
 use super::encodings::{LengthSummary, delta_lengths, for_each_run, plain_lengths, take};
 

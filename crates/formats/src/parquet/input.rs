@@ -25,8 +25,9 @@ const GUESSED_BYTES: u64 = 64 << 10;
 /// The size of one read of a page header.
 const HEADER_BYTES: u64 = 1 << 10;
 
+/// A Parquet file. Clones share the fetched bytes.
 #[derive(Clone)]
-pub(super) struct ParquetInput {
+pub struct ParquetInput {
     file: FileReader,
     cache: Arc<Mutex<WindowCache>>,
 }
@@ -45,7 +46,10 @@ struct WindowCache {
 
 impl ParquetInput {
     /// Fetches the end of an object, which usually has the whole footer.
-    pub(super) fn new(file: &FileReader) -> Result<Self> {
+    ///
+    /// # Errors
+    /// The error of the storage.
+    pub fn new(file: &FileReader) -> Result<Self> {
         let mut cache = WindowCache::default();
         if !file.location().is_local() {
             let start = file.info().bytes.saturating_sub(GUESSED_BYTES);
@@ -55,7 +59,7 @@ impl ParquetInput {
     }
 
     /// Announces which columns of which row groups will be read.
-    pub(super) fn select(&self, groups: &[RowGroupMetaData], columns: &ProjectionMask) {
+    pub fn select(&self, groups: &[RowGroupMetaData], columns: &ProjectionMask) {
         if self.file.location().is_local() {
             return;
         }
@@ -155,7 +159,7 @@ fn external(error: Error) -> ParquetError {
 }
 
 /// Reads a [`ParquetInput`] sequentially.
-pub(super) struct InputCursor {
+pub struct InputCursor {
     input: ParquetInput,
     position: u64,
     /// The bytes from `position` on.

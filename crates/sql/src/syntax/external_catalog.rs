@@ -1,10 +1,10 @@
-//! The definition of a catalog whose tables are those of a database server.
+//! The definition of a catalog whose tables are those of another system: a database server, or an Iceberg catalog.
 
 use sqlparser::ast::Ident;
-use weir_connector_kinds::jdbc::Dialect;
-use weir_connector_kinds::jdbc::{JdbcUrl, TABLE_NAME, TableName, URL};
+use weir_connector_kinds::jdbc::{self, Dialect, JdbcUrl, TABLE_NAME, TableName, URL};
 use weir_types::Result;
 use weir_types::access::Secret;
+use weir_types::connector::{CatalogOptions, ConnectorKind};
 
 use super::TableOption;
 use super::table_names::FIRST_DATABASE;
@@ -13,18 +13,32 @@ use crate::error::{invalid, placed};
 const BASE_URL: &str = "base-url";
 const KEYS: [&str; 6] = ["type", BASE_URL, FIRST_DATABASE, "username", "password", "property-version"];
 
-/// A catalog of type `jdbc`.
+/// A catalog of type `jdbc` or `iceberg`.
 #[derive(Clone, Debug)]
-pub(crate) struct JdbcCatalog {
+pub(crate) struct ExternalCatalog {
+    /// The connector of its tables.
+    pub(crate) kind: ConnectorKind,
     pub(crate) name: String,
     /// The unqualified name of the default database.
     pub(crate) database: String,
     pub(crate) options: Vec<(TableOption, Secret)>,
 }
 
-impl JdbcCatalog {
-    /// Validates the options of `CREATE CATALOG`.
-    pub(super) fn new(name: &Ident, options: Vec<(TableOption, Secret)>) -> Result<Self> {
+impl ExternalCatalog {
+    /// Describes a catalog of a connector that has [catalogs](weir_types::connector::Descriptor::catalog).
+    pub(super) fn of_connector(name: &Ident, kind: ConnectorKind, options: Vec<(TableOption, Secret)>) -> Self {
+        let database =
+            options.iter().find(|(option, _)| option.key == FIRST_DATABASE).map_or("default", |(_, it)| it.reveal());
+        Self { kind, name: name.value.clone(), database: database.to_owned(), options }
+    }
+
+    /// Returns the keys of the options that name a table, if statements can change the catalog.
+    pub(crate) fn keys(&self) -> Option<CatalogOptions> {
+        self.kind.descriptor().catalog
+    }
+
+    /// Validates the options of `CREATE CATALOG` for a database server.
+    pub(super) fn of_server(name: &Ident, options: Vec<(TableOption, Secret)>) -> Result<Self> {
         if let Some((other, _)) = options.iter().find(|(option, _)| !KEYS.contains(&option.key.as_str())) {
             return Err(invalid(other.location, format!("a JDBC catalog has no option '{}'", other.key))
                 .with_hint("Its options are base-url, default-database, username and password."));
@@ -41,7 +55,7 @@ impl JdbcCatalog {
         if !url.database.is_empty() && url.database != database {
             return Err(invalid(at, format!("'{BASE_URL}' and '{FIRST_DATABASE}' name different databases")));
         }
-        Ok(Self { name: name.value.clone(), database, options })
+        Ok(Self { kind: jdbc::KIND, name: name.value.clone(), database, options })
     }
 
     /// Returns the planner's name for the default database, under which the catalog is stored.
@@ -65,10 +79,20 @@ impl JdbcCatalog {
             let mut add = |key: &str, value: &str| {
                 options.push((TableOption { key: key.to_owned(), ..option.clone() }, Secret::new(value)))
             };
-            match option.key.as_str() {
-                "type" => add("connector", value.reveal()),
-                "username" | "password" => add(&option.key, value.reveal()),
-                BASE_URL => {
+            match (option.key.as_str(), self.keys()) {
+                ("type", keys) => {
+                    add("connector", value.reveal());
+                    if let Some(keys) = keys {
+                        add(keys.database, database);
+                        add(keys.table, table);
+                        if self.options.iter().all(|(given, _)| given.key != keys.catalog) {
+                            add(keys.catalog, &self.name);
+                        }
+                    }
+                }
+                (FIRST_DATABASE, _) => {}
+                (key, Some(_)) | (key @ ("username" | "password"), None) => add(key, value.reveal()),
+                (BASE_URL, None) => {
                     let url = JdbcUrl::parse(value.reveal())?;
                     let name = match table.split_once('.') {
                         Some((schema, name)) if url.dialect == Dialect::Postgres => TableName::new(schema, name),

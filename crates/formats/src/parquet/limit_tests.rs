@@ -56,7 +56,7 @@ fn batches_shrink_at_wide_rows_without_losing_or_repeating_a_row() {
     let properties = WriterProperties::builder().set_write_batch_size(50).set_data_page_row_count_limit(50);
     let mut batches = write_and_open(column, properties, 250);
     let mut row = 0;
-    while let Some(rows) = batches.next().unwrap() {
+    while let Some(rows) = batches.next_batch().unwrap() {
         let strings = rows.column(0).as_string::<i32>();
         assert!(strings.value_data().len() <= 64 << 20);
         for string in strings.iter().flatten() {
@@ -78,9 +78,9 @@ fn lists_are_read_with_each_encoding_and_page_version() {
             let properties = properties.set_dictionary_enabled(false).set_encoding(encoding);
             let mut batches = write_and_open(Arc::clone(&lists), properties, 1);
             for row in 0..40 {
-                assert_eq!(batches.next().unwrap().unwrap().column(0), &lists.slice(row, 1));
+                assert_eq!(batches.next_batch().unwrap().unwrap().column(0), &lists.slice(row, 1));
             }
-            assert_eq!(batches.next().unwrap(), None);
+            assert_eq!(batches.next_batch().unwrap(), None);
         }
     }
 }
