@@ -18,19 +18,19 @@ const SHARDS: usize = 16;
 /// The identity of a run in a cache, which is never used again.
 pub(crate) type RunId = u64;
 
-/// The identity of a run, and the number of one of its pages.
-type PageId = (RunId, usize);
+/// The identity of a run, and the offset of one of its pages.
+type PageId = (RunId, u64);
 
 /// The pages and the open files that runs share.
 #[derive(Debug)]
 pub struct Cache {
-    pages: [Mutex<Generations<PageId, Arc<Page>>>; SHARDS],
+    pages: [Mutex<Generations<PageId, Page>>; SHARDS],
     files: Mutex<Generations<RunId, Arc<File>>>,
     next_id: AtomicU64,
 }
 
 impl Cache {
-    /// Creates a cache with these limits. Each cursor holds one further page, and each read in progress one further file.
+    /// Creates a cache with these limits. Each cursor also has a buffer, and each read in progress holds one further file.
     pub fn new(page_bytes_max: usize, open_files_max: usize) -> Arc<Self> {
         Arc::new(Self {
             pages: std::array::from_fn(|_| Mutex::new(Generations::new(page_bytes_max / SHARDS))),
@@ -41,19 +41,6 @@ impl Cache {
 
     pub(crate) fn new_id(&self) -> RunId {
         self.next_id.fetch_add(1, Ordering::Relaxed)
-    }
-
-    pub(crate) fn page(&self, id: PageId) -> Option<Arc<Page>> {
-        self.shard(id).lock().get(id)
-    }
-
-    pub(crate) fn insert_page(&self, id: PageId, page: Arc<Page>) {
-        let bytes = page.size_bytes();
-        self.shard(id).lock().insert(id, page, bytes);
-    }
-
-    fn shard(&self, (run, page): PageId) -> &Mutex<Generations<PageId, Arc<Page>>> {
-        &self.pages[(run as usize).wrapping_add(page) % SHARDS]
     }
 
     /// Returns the file of a run, and opens it if necessary.
@@ -71,6 +58,34 @@ impl Cache {
         let mut files = self.files.lock();
         files.recent.remove(&run);
         files.older.remove(&run);
+    }
+}
+
+/// One run's part of a cache.
+#[derive(Clone, Debug)]
+pub(crate) struct CachedPages {
+    cache: Arc<Cache>,
+    run: RunId,
+}
+
+impl CachedPages {
+    pub(crate) fn new(cache: &Arc<Cache>, run: RunId) -> Self {
+        Self { cache: Arc::clone(cache), run }
+    }
+
+    pub(crate) fn get(&self, offset: u64) -> Option<Page> {
+        self.shard(offset).lock().get((self.run, offset))
+    }
+
+    pub(crate) fn insert(&self, page: Page) {
+        let offset = page.offset();
+        let bytes = page.size_bytes();
+        self.shard(offset).lock().insert((self.run, offset), page, bytes);
+    }
+
+    fn shard(&self, offset: u64) -> &Mutex<Generations<PageId, Page>> {
+        // The lowest bits of the offsets are equal if the pages have the same round size.
+        &self.cache.pages[self.run.wrapping_add(offset >> 12) as usize % SHARDS]
     }
 }
 

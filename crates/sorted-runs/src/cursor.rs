@@ -3,8 +3,10 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::index::Boundary;
 use crate::page::{Entry, Page, Slot};
-use crate::run::{Access, Run};
+use crate::reader::{Access, PageReader, TRANSFER_BYTES};
+use crate::run::Run;
 
 /// The order in which entries are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,24 +18,41 @@ pub enum Direction {
 }
 
 /// A position in a run. It has no entry at first, after it has passed either end, and after an error.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Cursor {
     run: Arc<Run>,
+    reader: PageReader,
     position: Option<Position>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Position {
-    page_number: usize,
-    page: Arc<Page>,
+    page: Page,
+    /// The number of entries before the page.
+    page_rank: u64,
     index: usize,
     slot: Slot,
 }
 
+impl Position {
+    fn new(page: Page, page_rank: u64, index: usize) -> Self {
+        Self { slot: page.slot(index), page, page_rank, index }
+    }
+
+    fn page_end(&self) -> Boundary {
+        Boundary { offset: self.page.end(), rank: self.page_rank + self.page.entry_count() as u64 }
+    }
+}
+
 impl Cursor {
-    /// Creates a cursor without an entry.
+    /// Creates a cursor without an entry, which reads up to 128 KiB ahead.
     pub fn new(run: Arc<Run>) -> Self {
-        Self { run, position: None }
+        Self::with_read_ahead(run, TRANSFER_BYTES)
+    }
+
+    /// Creates a cursor without an entry, whose buffer exceeds `bytes_max` only for a larger page.
+    pub fn with_read_ahead(run: Arc<Run>, bytes_max: usize) -> Self {
+        Self { run, reader: PageReader::new(bytes_max), position: None }
     }
 
     /// Returns the current entry.
@@ -54,15 +73,17 @@ impl Cursor {
     /// # Errors
     /// If a page cannot be read.
     pub fn seek(&mut self, key: &[u8], direction: Direction) -> io::Result<u64> {
-        let previous = self.position.take();
-        let number = self.run.page_of_key(key)?;
-        let mut rank = self.run.start_of(number).1;
-        if number < self.run.page_count() {
-            let page = self.load(number, previous)?;
-            let index = page.count_below(key);
-            rank += index as u64;
-            self.enter(number, page, index);
-        }
+        let Self { run, reader, position } = self;
+        let previous = position.take();
+        let begins_below = |page: &Page| page.key(page.slot(0)) < key;
+        let span = run.index.span_of_key(key, |span| {
+            reader.restart(1);
+            Ok(begins_below(&reader.page(run, run.index.bytes_of(span), Access::Search)?))
+        })?;
+        let previous =
+            previous.filter(|at| at.page.offset() == run.index.start_of(span).offset || begins_below(&at.page));
+        self.search(span, previous, Access::Search, |page, _| page.count_below(key))?;
+        let rank = self.position.as_ref().map_or(self.run.entry_count(), |at| at.page_rank + at.index as u64);
         match direction {
             Direction::Forward => {}
             Direction::Backward if rank == 0 => self.position = None,
@@ -76,11 +97,45 @@ impl Cursor {
     /// # Errors
     /// If a page cannot be read.
     pub fn seek_rank(&mut self, rank: u64) -> io::Result<()> {
-        let previous = self.position.take();
-        let number = self.run.page_of_rank(rank);
-        if number < self.run.page_count() {
-            let page = self.load(number, previous)?;
-            self.enter(number, page, (rank - self.run.start_of(number).1) as usize);
+        self.move_to_rank(rank, Access::Search)
+    }
+
+    fn move_to_rank(&mut self, rank: u64, access: Access) -> io::Result<()> {
+        let previous = self.position.take().filter(|at| at.page_rank <= rank);
+        self.search(self.run.index.span_of_rank(rank), previous, access, |_, page_rank| (rank - page_rank) as usize)
+    }
+
+    /// Moves to the first page from the start of `span` in which `locate` finds an entry. The search begins at `previous` instead
+    /// if that is no earlier, so it must not be after the target.
+    fn search(
+        &mut self,
+        mut span: usize,
+        previous: Option<Position>,
+        access: Access,
+        locate: impl Fn(&Page, u64) -> usize,
+    ) -> io::Result<()> {
+        let index = &self.run.index;
+        let mut start = index.start_of(span);
+        let mut loaded = None;
+        if let Some(at) = previous.filter(|at| at.page.offset() >= start.offset) {
+            start = Boundary { offset: at.page.offset(), rank: at.page_rank };
+            loaded = Some(at.page);
+        }
+        self.reader.restart(1);
+        while start.offset < index.end().offset {
+            while index.bytes_of(span).end <= start.offset {
+                span += 1;
+            }
+            let page = match loaded.take() {
+                Some(page) => page,
+                None => self.reader.page(&self.run, start.offset..index.bytes_of(span).end, access)?,
+            };
+            let found = locate(&page, start.rank);
+            if found < page.entry_count() {
+                self.position = Some(Position::new(page, start.rank, found));
+                break;
+            }
+            start = Boundary { offset: page.end(), rank: start.rank + page.entry_count() as u64 };
         }
         Ok(())
     }
@@ -92,43 +147,28 @@ impl Cursor {
     #[inline]
     pub fn step(&mut self, direction: Direction) -> io::Result<()> {
         let Some(position) = &mut self.position else { return Ok(()) };
-        match neighbour(position.index, position.page.entry_count(), direction) {
-            Some(index) => {
-                position.index = index;
-                position.slot = position.page.slot(index);
-                Ok(())
-            }
-            None => self.turn_page(direction),
+        let index = match direction {
+            Direction::Forward => position.index + 1,
+            Direction::Backward => position.index.wrapping_sub(1),
+        };
+        if index >= position.page.entry_count() {
+            return self.turn_page(direction);
         }
-    }
-
-    fn turn_page(&mut self, direction: Direction) -> io::Result<()> {
-        let current = self.position.take();
-        if let Some(number) = current.and_then(|at| neighbour(at.page_number, self.run.page_count(), direction)) {
-            let page = self.run.page(number, Access::Scan)?;
-            let index = if direction == Direction::Forward { 0 } else { page.entry_count() - 1 };
-            self.enter(number, page, index);
-        }
+        position.index = index;
+        position.slot = position.page.slot(index);
         Ok(())
     }
 
-    fn load(&self, number: usize, previous: Option<Position>) -> io::Result<Arc<Page>> {
-        match previous {
-            Some(position) if position.page_number == number => Ok(position.page),
-            _ => self.run.page(number, Access::Search),
+    fn turn_page(&mut self, direction: Direction) -> io::Result<()> {
+        let Some(current) = self.position.take() else { return Ok(()) };
+        if direction == Direction::Backward {
+            return current.page_rank.checked_sub(1).map_or(Ok(()), |rank| self.move_to_rank(rank, Access::Scan));
         }
-    }
-
-    fn enter(&mut self, page_number: usize, page: Arc<Page>, index: usize) {
-        self.position = Some(Position { page_number, slot: page.slot(index), page, index });
-    }
-}
-
-/// Returns the next of `count` positions.
-#[inline]
-fn neighbour(position: usize, count: usize, direction: Direction) -> Option<usize> {
-    match direction {
-        Direction::Forward => (position + 1 < count).then_some(position + 1),
-        Direction::Backward => position.checked_sub(1),
+        let start = current.page_end();
+        let rest = start.offset..self.run.index.end().offset;
+        if !rest.is_empty() {
+            self.position = Some(Position::new(self.reader.page(&self.run, rest, Access::Scan)?, start.rank, 0));
+        }
+        Ok(())
     }
 }

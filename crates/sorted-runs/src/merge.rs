@@ -1,5 +1,6 @@
 //! Reads the entries of several runs in the order of their keys.
 
+use std::cmp::Ordering;
 use std::io;
 use std::sync::Arc;
 
@@ -13,20 +14,63 @@ pub struct Merge {
     cursors: Vec<Cursor>,
     direction: Direction,
     /// A binary heap of the cursors that have an entry.
-    heap: Vec<usize>,
+    heap: Vec<Candidate>,
+}
+
+/// The current entry of one run.
+#[derive(Clone, Copy, Debug)]
+struct Candidate {
+    /// The first bytes of its key, padded with zeros. They decide most comparisons.
+    head: u128,
+    run: usize,
+}
+
+impl Candidate {
+    #[inline]
+    fn of(run: usize, cursor: &Cursor) -> Option<Self> {
+        let key = cursor.key()?;
+        let head = key.first_chunk().copied().unwrap_or_else(|| {
+            let mut head = [0; size_of::<u128>()];
+            head[..key.len()].copy_from_slice(key);
+            head
+        });
+        Some(Self { head: u128::from_be_bytes(head), run })
+    }
 }
 
 impl Merge {
     /// Creates a merge, which has no entry until the first [`Merge::seek`].
     pub fn new(runs: impl IntoIterator<Item = Arc<Run>>, direction: Direction) -> Self {
-        Self { cursors: runs.into_iter().map(Cursor::new).collect(), direction, heap: Vec::new() }
+        Self::of_cursors(runs.into_iter().map(Cursor::new).collect(), direction)
+    }
+
+    /// Creates a merge that continues from the positions of the cursors.
+    pub fn of_cursors(cursors: Vec<Cursor>, direction: Direction) -> Self {
+        let mut merge = Self { cursors, direction, heap: Vec::new() };
+        merge.build_heap();
+        merge
     }
 
     /// Returns the position of the current entry's run among those of the merge, and the entry.
     #[inline]
     pub fn entry(&self) -> Option<(usize, Entry<'_>)> {
-        let run = *self.heap.first()?;
+        let run = self.heap.first()?.run;
         Some((run, self.cursors[run].entry()?))
+    }
+
+    /// Returns the entry of the last run that has the current key, unless that is the current run.
+    #[inline]
+    pub fn last_duplicate(&self) -> Option<Entry<'_>> {
+        if !self.has_duplicate() {
+            return None;
+        }
+        let duplicates = self.heap.iter().filter(|other| self.compare_keys(self.heap[0], **other).is_eq());
+        self.cursors[duplicates.map(|duplicate| duplicate.run).max()?].entry()
+    }
+
+    #[inline]
+    fn has_duplicate(&self) -> bool {
+        self.heap.iter().skip(1).take(2).any(|child| self.compare_keys(self.heap[0], *child).is_eq())
     }
 
     /// Moves to the first entry that is not less than `key`, or in the backward direction to the last one that is less.
@@ -35,11 +79,10 @@ impl Merge {
     /// If a page cannot be read. The merge must not be used afterwards.
     pub fn seek(&mut self, key: &[u8]) -> io::Result<()> {
         self.heap.clear();
-        for (run, cursor) in self.cursors.iter_mut().enumerate() {
+        for cursor in &mut self.cursors {
             cursor.seek(key, self.direction)?;
-            self.heap.extend(cursor.key().map(|_| run));
         }
-        (0..self.heap.len() / 2).rev().for_each(|parent| self.sift_down(parent));
+        self.build_heap();
         Ok(())
     }
 
@@ -49,13 +92,32 @@ impl Merge {
     /// If a page cannot be read. The merge must not be used afterwards.
     #[inline]
     pub fn step(&mut self) -> io::Result<()> {
-        let Some(&run) = self.heap.first() else { return Ok(()) };
+        let Some(&Candidate { run, .. }) = self.heap.first() else { return Ok(()) };
         self.cursors[run].step(self.direction)?;
-        if self.cursors[run].key().is_none() {
-            self.heap.swap_remove(0);
+        match Candidate::of(run, &self.cursors[run]) {
+            Some(next) => self.heap[0] = next,
+            None => drop(self.heap.swap_remove(0)),
         }
         self.sift_down(0);
         Ok(())
+    }
+
+    /// Moves past the current entry, and past the entries with its key in later runs. If the runs are ordered from the newest to
+    /// the oldest and none repeats a key, the merge thus returns the newest entry of each key.
+    ///
+    /// # Errors
+    /// Same as [`Merge::step`].
+    #[inline]
+    pub fn step_key(&mut self) -> io::Result<()> {
+        while self.has_duplicate() {
+            self.step()?;
+        }
+        self.step()
+    }
+
+    fn build_heap(&mut self) {
+        self.heap.extend(self.cursors.iter().enumerate().filter_map(|(run, cursor)| Candidate::of(run, cursor)));
+        (0..self.heap.len() / 2).rev().for_each(|parent| self.sift_down(parent));
     }
 
     fn sift_down(&mut self, mut parent: usize) {
@@ -72,9 +134,15 @@ impl Merge {
         }
     }
 
-    fn precedes(&self, one: usize, other: usize) -> bool {
-        let order = self.cursors[one].key().cmp(&self.cursors[other].key());
+    #[inline]
+    fn precedes(&self, one: Candidate, other: Candidate) -> bool {
+        let order = self.compare_keys(one, other);
         let order = if self.direction == Direction::Forward { order } else { order.reverse() };
-        order.then(one.cmp(&other)).is_lt()
+        order.then(one.run.cmp(&other.run)).is_lt()
+    }
+
+    #[inline]
+    fn compare_keys(&self, one: Candidate, other: Candidate) -> Ordering {
+        one.head.cmp(&other.head).then_with(|| self.cursors[one.run].key().cmp(&self.cursors[other.run].key()))
     }
 }

@@ -1,15 +1,19 @@
-//! A page, which is the unit in which runs are read, checked and cached.
+//! A page, which is the unit in which runs are checked and cached.
 //!
 //! ```text
-//! page = (key value)… (key_end:u32 value_end:u32)…
+//! page = length:u32 crc32c:u32 (key_length:varint key value)… start:u16… count:u16
 //! ```
 //!
-//! The offsets at the end allow a binary search, and steps in both directions.
+//! Numbers are little-endian. The length and the checksum cover the bytes after them, so pages can be read in sequence without an
+//! index. The offsets at the end allow a binary search, and steps in both directions.
 
 use std::io;
 use std::ops::Range;
 
-const SLOT_BYTES: usize = 8;
+use bytes::Bytes;
+
+pub(crate) const HEADER_BYTES: usize = 8;
+const SLOT_BYTES: usize = size_of::<u16>();
 
 /// A key with its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,26 +25,48 @@ pub struct Entry<'a> {
 }
 
 /// The place of an entry in its page.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
-    start: usize,
+    key_start: usize,
     key_end: usize,
     value_end: usize,
 }
 
-/// A page whose checksum has been verified.
-#[derive(Debug)]
+/// A page whose checksum has been verified. It has at least one entry.
+#[derive(Clone, Debug)]
 pub(crate) struct Page {
-    bytes: Vec<u8>,
+    bytes: Bytes,
+    offset: u64,
     entry_count: usize,
     slots_start: usize,
 }
 
 impl Page {
-    /// Returns `None` if the bytes are too few for the entries.
-    pub(crate) fn new(bytes: Vec<u8>, entry_count: usize) -> Option<Self> {
-        let slots_start = bytes.len().checked_sub(entry_count.checked_mul(SLOT_BYTES)?)?;
-        Some(Self { bytes, entry_count, slots_start })
+    /// Returns the size of the page that begins with `header`, which has not been verified.
+    pub(crate) fn size_from(header: &[u8]) -> usize {
+        HEADER_BYTES + header.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize)
+    }
+
+    /// Verifies the page at an offset of its run. Returns `None` if it is damaged.
+    pub(crate) fn new(bytes: Bytes, offset: u64) -> Option<Self> {
+        let (header, contents) = bytes.split_first_chunk::<HEADER_BYTES>()?;
+        let entry_count = usize::from(u16::from_le_bytes(*contents.last_chunk()?));
+        let slots_start = bytes.len().checked_sub((entry_count + 1) * SLOT_BYTES)?;
+        let is_intact = entry_count > 0 && header[4..] == crc32c::crc32c(contents).to_le_bytes();
+        is_intact.then_some(Self { bytes, offset, entry_count, slots_start })
+    }
+
+    /// Returns a copy that does not share the buffer of a larger read.
+    pub(crate) fn detached(&self) -> Self {
+        Self { bytes: Bytes::copy_from_slice(&self.bytes), ..*self }
+    }
+
+    pub(crate) fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    pub(crate) fn end(&self) -> u64 {
+        self.offset + self.bytes.len() as u64
     }
 
     pub(crate) fn entry_count(&self) -> usize {
@@ -53,17 +79,27 @@ impl Page {
 
     #[inline]
     pub(crate) fn slot(&self, index: usize) -> Slot {
-        let offset = |at: usize| {
-            let bytes = self.bytes.get(at..).and_then(<[u8]>::first_chunk);
-            bytes.map_or(0, |bytes| u32::from_le_bytes(*bytes) as usize)
+        let start_of = |index: usize| {
+            let bytes = self.bytes.get(self.slots_start + index * SLOT_BYTES..).and_then(<[u8]>::first_chunk);
+            bytes.map_or(0, |bytes| usize::from(u16::from_le_bytes(*bytes)))
         };
-        let at = self.slots_start + index * SLOT_BYTES;
-        Slot { start: if index == 0 { 0 } else { offset(at - 4) }, key_end: offset(at), value_end: offset(at + 4) }
+        let mut key_start = start_of(index);
+        let mut key_bytes = 0;
+        for shift in (0..u32::BITS).step_by(7) {
+            let byte = self.bytes.get(key_start).copied().unwrap_or_default();
+            key_start += 1;
+            key_bytes |= usize::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                break;
+            }
+        }
+        let value_end = if index + 1 < self.entry_count { start_of(index + 1) } else { self.slots_start };
+        Slot { key_start, key_end: key_start + key_bytes, value_end }
     }
 
     #[inline]
     pub(crate) fn key(&self, slot: Slot) -> &[u8] {
-        self.part(slot.start..slot.key_end)
+        self.part(slot.key_start..slot.key_end)
     }
 
     #[inline]
@@ -81,7 +117,7 @@ impl Page {
         let mut candidates = 0..self.entry_count;
         while !candidates.is_empty() {
             let middle = candidates.start.midpoint(candidates.end);
-            if self.key(self.slot(middle)) < key {
+            if is_less(self.key(self.slot(middle)), key) {
                 candidates.start = middle + 1;
             } else {
                 candidates.end = middle;
@@ -91,37 +127,69 @@ impl Page {
     }
 }
 
-/// The page that is being written.
+/// Compares two keys. The first word decides most comparisons without a call of `memcmp`.
+#[inline]
+pub(crate) fn is_less(one: &[u8], other: &[u8]) -> bool {
+    match (one.first_chunk(), other.first_chunk()) {
+        (Some(one), Some(other)) if one != other => u64::from_be_bytes(*one) < u64::from_be_bytes(*other),
+        _ => one < other,
+    }
+}
+
+/// The completed pages that have not been written yet, followed by the open page.
 #[derive(Debug, Default)]
-pub(crate) struct PageBuilder {
-    entries: Vec<u8>,
+pub(crate) struct PageBuffer {
+    bytes: Vec<u8>,
+    /// The size of the completed pages.
+    completed_bytes: usize,
     slots: Vec<u8>,
 }
 
-impl PageBuilder {
-    pub(crate) fn push(&mut self, entry: Entry<'_>) -> io::Result<()> {
-        for part in [entry.key, entry.value] {
-            let end = u32::try_from(self.entries.len() + part.len()).map_err(io::Error::other)?;
-            self.entries.extend_from_slice(part);
-            self.slots.extend_from_slice(&end.to_le_bytes());
+impl PageBuffer {
+    /// Adds an entry to the open page, which must be smaller than 64 KiB before that.
+    #[inline]
+    pub(crate) fn push(&mut self, entry: Entry<'_>) {
+        if self.slots.is_empty() {
+            self.bytes.extend_from_slice(&[0; HEADER_BYTES]);
         }
+        self.slots.extend_from_slice(&((self.bytes.len() - self.completed_bytes) as u16).to_le_bytes());
+        let mut key_bytes = entry.key.len();
+        while key_bytes >= 0x80 {
+            self.bytes.push(key_bytes as u8 | 0x80);
+            key_bytes >>= 7;
+        }
+        self.bytes.push(key_bytes as u8);
+        self.bytes.extend_from_slice(entry.key);
+        self.bytes.extend_from_slice(entry.value);
+    }
+
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.bytes.len() - self.completed_bytes + self.slots.len()
+    }
+
+    pub(crate) fn completed_bytes(&self) -> usize {
+        self.completed_bytes
+    }
+
+    /// Completes the open page, and returns its size.
+    pub(crate) fn end_page(&mut self) -> io::Result<u64> {
+        let count = (self.slots.len() / SLOT_BYTES) as u16;
+        self.bytes.append(&mut self.slots);
+        self.bytes.extend_from_slice(&count.to_le_bytes());
+        let (header, contents) = self.bytes[self.completed_bytes..].split_at_mut(HEADER_BYTES);
+        let length = u32::try_from(contents.len())
+            .map_err(|_| io::Error::new(io::ErrorKind::FileTooLarge, "an entry exceeds 4 GiB"))?;
+        header[..4].copy_from_slice(&length.to_le_bytes());
+        header[4..].copy_from_slice(&crc32c::crc32c(contents).to_le_bytes());
+        self.completed_bytes = self.bytes.len();
+        Ok(HEADER_BYTES as u64 + u64::from(length))
+    }
+
+    /// Moves all pages to the output. No page may be open.
+    pub(crate) fn flush(&mut self, output: &mut impl io::Write) -> io::Result<()> {
+        output.write_all(&self.bytes)?;
+        self.bytes.clear();
+        self.completed_bytes = 0;
         Ok(())
-    }
-
-    pub(crate) fn entry_count(&self) -> usize {
-        self.slots.len() / SLOT_BYTES
-    }
-
-    pub(crate) fn size_bytes(&self) -> usize {
-        self.entries.len() + self.slots.len()
-    }
-
-    /// Writes the page and begins the next one. Returns the checksum.
-    pub(crate) fn flush(&mut self, output: &mut impl io::Write) -> io::Result<u32> {
-        self.entries.append(&mut self.slots);
-        output.write_all(&self.entries)?;
-        let checksum = crc32c::crc32c(&self.entries);
-        self.entries.clear();
-        Ok(checksum)
     }
 }

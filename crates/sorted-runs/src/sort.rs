@@ -8,10 +8,10 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::cache::Cache;
 use crate::cursor::Direction;
+use crate::file::{FileWriter, RunOptions};
 use crate::merge::Merge;
 use crate::page::Entry;
 use crate::run::Run;
-use crate::writer::{RunOptions, RunWriter};
 
 /// The greatest number of runs in one merge.
 const FAN_IN: usize = 64;
@@ -126,7 +126,7 @@ impl Buffer {
     /// Moves the entries to a run.
     fn flush(&mut self, output: impl Write, options: RunOptions) -> io::Result<()> {
         self.sort();
-        let mut writer = RunWriter::new(output, options, self.places.len() as u64);
+        let mut writer = FileWriter::new(output, options, self.places.len() as u64);
         self.places.drain(..).try_for_each(|place| writer.push(place.entry(&self.bytes)))?;
         self.bytes.clear();
         writer.finish()
@@ -148,7 +148,7 @@ impl Place {
 }
 
 fn merge(spills: &[Spill], output: impl Write, options: RunOptions) -> io::Result<()> {
-    let mut writer = RunWriter::new(output, options, spills.iter().map(|spill| spill.run.entry_count()).sum());
+    let mut writer = FileWriter::new(output, options, spills.iter().map(|spill| spill.run.entry_count()).sum());
     let mut merge = Merge::new(spills.iter().map(|spill| Arc::clone(&spill.run)), Direction::Forward);
     merge.seek(&[])?;
     while let Some((_, entry)) = merge.entry() {

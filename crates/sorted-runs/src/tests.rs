@@ -7,7 +7,10 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use crate::{Cache, Cursor, Direction, Entry, KeyHash, Merge, Run, RunOptions, RunWriter, Sorter};
+use crate::{
+    Cache, Cursor, Direction, Entry, Filter, Geometry, KeyHash, Merge, Run, RunOptions, RunWriter, Sorter, Storage,
+    shrink,
+};
 
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
@@ -30,6 +33,52 @@ fn write(path: &Path, entries: &Entries, memory_bytes: usize, cache: &Arc<Cache>
     entries.iter().for_each(|(key, value)| sorter.push(Entry { key, value }).unwrap());
     sorter.finish(File::create(path).unwrap(), OPTIONS).unwrap();
     Arc::new(Run::open(path, cache).unwrap())
+}
+
+/// A file in memory, of which every other kibibyte is cached.
+#[derive(Debug, Default)]
+struct MemoryFile(Vec<u8>);
+
+impl io::Write for MemoryFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Storage for MemoryFile {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        buffer.copy_from_slice(&self.0[offset as usize..][..buffer.len()]);
+        Ok(())
+    }
+
+    fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        offset & 1024 == 0 && self.read(offset, buffer).is_ok()
+    }
+
+    fn report_damage(&self) -> io::Error {
+        panic!("an intact run is reported as damaged")
+    }
+
+    fn is_damaged(&self) -> bool {
+        false
+    }
+}
+
+fn geometry(indexed_key_bytes: u8, index_bytes_max: usize) -> Geometry {
+    Geometry { page_bytes: 256, indexed_key_bytes, index_bytes_max }
+}
+
+fn write_in_memory(sorted: &Entries, geometry: Geometry) -> Arc<Run> {
+    let mut writer = RunWriter::new(MemoryFile::default(), geometry, Filter::with_capacity(sorted.len(), usize::MAX));
+    for (key, value) in sorted {
+        writer.add_to_filter(KeyHash::of(key));
+        writer.push(Entry { key, value }).unwrap();
+    }
+    Arc::new(writer.finish().unwrap().0)
 }
 
 fn read(runs: &[Arc<Run>], from: &[u8], direction: Direction) -> io::Result<Entries> {
@@ -72,6 +121,66 @@ proptest! {
                 assert_eq!(found, expected);
             }
         }
+    }
+
+    #[test]
+    fn searches_have_the_same_results_with_any_memory(
+        mut entries in entries(),
+        probes in prop::collection::vec(key(), 16),
+        indexed_key_bytes in prop::sample::select(vec![0_u8, 8, 9, 64]),
+        [written_bytes, shrunk_bytes] in prop::array::uniform2(prop::sample::select(vec![0_usize, 400, usize::MAX])),
+    ) {
+        entries.sort();
+        let mut run = write_in_memory(&entries, geometry(indexed_key_bytes, written_bytes));
+        shrink([&mut run], shrunk_bytes);
+        assert!(run.memory_bytes() <= shrunk_bytes.max(100));
+        assert!(entries.iter().all(|(key, _)| run.may_contain(KeyHash::of(key))));
+        let mut cursor = Cursor::with_read_ahead(Arc::clone(&run), 1000);
+        for probe in &probes {
+            let rank = entries.partition_point(|(key, _)| key < probe);
+            assert_eq!(cursor.seek(probe, Direction::Forward).unwrap(), rank as u64);
+            assert_eq!(cursor.entry(), entries.get(rank).map(|(key, value)| Entry { key, value }));
+        }
+        let mut backward = read(&[Arc::new(run.without_index())], &[255; 9], Direction::Backward).unwrap();
+        backward.reverse();
+        assert_eq!(backward, entries);
+    }
+
+    #[test]
+    fn a_lookup_shows_the_entries_of_its_prefixes(
+        entries in entries(),
+        numbers in prop::collection::vec(0_u16..40, 200),
+        wanted in prop::collection::btree_set(0_u16..42, 0..30),
+        index_bytes in prop::sample::select(vec![0_usize, 400, usize::MAX]),
+    ) {
+        let numbered = entries.into_iter().zip(numbers).map(|((key, value), number)| ([&number.to_be_bytes(), &key[..]].concat(), value));
+        let mut entries = Entries::from_iter(numbered);
+        entries.sort();
+        let run = write_in_memory(&entries, geometry(2, index_bytes));
+        let prefixes = Vec::from_iter(wanted.iter().map(|number| number.to_be_bytes()));
+        let mut found = Entries::new();
+        let show = &mut |entry: Entry<'_>| {
+            found.push((entry.key.to_vec(), entry.value.to_vec()));
+            true
+        };
+        run.find(&prefixes, show).unwrap();
+        found.sort_by_key(|(key, _)| key[..2].to_vec());
+        entries.retain(|(key, _)| prefixes.iter().any(|prefix| key.starts_with(prefix)));
+        assert_eq!(found, entries);
+    }
+
+    #[test]
+    fn a_merge_by_key_returns_the_first_and_the_last_run_of_each_key(parts in prop::collection::vec(prop::collection::btree_set(key(), 0..40), 0..9)) {
+        let entries_of = |run: usize| Entries::from_iter(parts[run].iter().map(|key| (key.clone(), vec![run as u8])));
+        let mut merge = Merge::new((0..parts.len()).map(|run| write_in_memory(&entries_of(run), geometry(8, 400))), Direction::Forward);
+        merge.seek(&[]).unwrap();
+        for key in parts.iter().flatten().collect::<std::collections::BTreeSet<_>>() {
+            let mut runs = (0..parts.len()).filter(|run| parts[*run].contains(key));
+            assert_eq!(merge.entry().map(|(run, entry)| (run, entry.key)), runs.next().map(|run| (run, &key[..])));
+            assert_eq!(merge.last_duplicate().map(|entry| usize::from(entry.value[0])), runs.next_back());
+            merge.step_key().unwrap();
+        }
+        assert_eq!(merge.entry(), None);
     }
 
     #[test]
@@ -122,7 +231,7 @@ fn every_damaged_byte_and_every_truncation_is_an_error() {
 
 #[test]
 fn a_writer_rejects_unsorted_entries() {
-    let mut writer = RunWriter::new(Vec::new(), OPTIONS, 2);
+    let mut writer = RunWriter::new(Vec::new(), geometry(8, usize::MAX), Filter::default());
     writer.push(Entry { key: b"b", value: b"" }).unwrap();
     assert_eq!(writer.push(Entry { key: b"a", value: b"" }).unwrap_err().kind(), io::ErrorKind::InvalidInput);
 }

@@ -1,100 +1,115 @@
-//! Writes a run from entries that are already sorted. The module `run` describes the format.
+//! Writes the pages of a run from entries that are already sorted, and builds its index.
 
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
+use std::sync::Arc;
 
-use bytes::BufMut;
+use crate::filter::{Filter, KeyHash};
+use crate::index::{Boundary, Index};
+use crate::page::{Entry, PageBuffer, is_less};
+use crate::reader::TRANSFER_BYTES;
+use crate::run::{Run, Storage};
 
-use crate::filter::Filter;
-use crate::page::{Entry, PageBuilder};
-use crate::run::{INDEXED_KEY_BYTES_MAX, MAGIC};
+/// The limit of every index, which keeps the offsets within it small.
+const INDEX_BYTES_MAX: usize = 1 << 30;
 
-/// The size at which a page ends.
-const PAGE_BYTES: usize = 4096;
-const BUFFER_BYTES: usize = 64 * PAGE_BYTES;
-
-/// The properties of a new run.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct RunOptions {
-    /// A number by which the owner recognises the meaning of the entries.
-    pub tag: u32,
-    /// Whether the run has a Bloom filter of its keys, which takes 13 bits of memory for each entry.
-    pub has_filter: bool,
+/// The sizes that determine how much a search reads.
+#[derive(Clone, Copy, Debug)]
+pub struct Geometry {
+    /// The size at which a page ends.
+    pub page_bytes: u16,
+    /// The length at which the index truncates a key. A search reads pages where that does not decide.
+    pub indexed_key_bytes: u8,
+    /// The memory limit of the index.
+    pub index_bytes_max: usize,
 }
 
 /// The writer of a run.
 #[derive(Debug)]
-pub struct RunWriter<W: Write> {
-    output: BufWriter<W>,
-    tag: u32,
-    filter: Filter,
-    page: PageBuilder,
+pub struct RunWriter<W> {
+    output: W,
+    geometry: Geometry,
+    pages: PageBuffer,
     last_key: Vec<u8>,
-    index: Vec<u8>,
-    pages_bytes: u64,
     entry_count: u64,
+    index: Index,
+    /// The size to which spans grow, because the index has reached its limit.
+    span_bytes_min: u64,
+    filter: Filter,
 }
 
 impl<W: Write> RunWriter<W> {
-    /// Begins a run. The expected number of entries only determines the size of the filter.
-    pub fn new(output: W, options: RunOptions, expected_entries: u64) -> Self {
+    /// Begins a run with an empty filter.
+    pub fn new(output: W, geometry: Geometry, filter: Filter) -> Self {
         Self {
-            output: BufWriter::with_capacity(BUFFER_BYTES, output),
-            tag: options.tag,
-            filter: if options.has_filter { Filter::with_capacity(expected_entries) } else { Filter::default() },
-            page: PageBuilder::default(),
+            output,
+            geometry,
+            pages: PageBuffer::default(),
             last_key: Vec::new(),
-            index: Vec::new(),
-            pages_bytes: 0,
             entry_count: 0,
+            index: Index::new(geometry.indexed_key_bytes),
+            span_bytes_min: 0,
+            filter,
         }
+    }
+
+    /// Makes [`Run::may_contain`] return true for a hash. The caller chooses the part of a key that it hashes.
+    #[inline]
+    pub fn add_to_filter(&mut self, hash: KeyHash) {
+        self.filter.insert(hash);
     }
 
     /// Appends an entry.
     ///
     /// # Errors
-    /// If its key is less than the previous one, or if the output fails.
+    /// `InvalidInput` if its key is less than the previous one, `FileTooLarge` if the previous entry exceeds 4 GiB, and the errors
+    /// of the output.
     pub fn push(&mut self, entry: Entry<'_>) -> io::Result<()> {
-        if entry.key < &self.last_key[..] {
+        if is_less(entry.key, &self.last_key) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the entries of a run are not sorted"));
         }
-        self.page.push(entry)?;
-        self.filter.insert(entry.key);
+        // A large entry has its own page, so that the search for a small neighbour does not read it.
+        if self.pages.open_bytes().max(entry.key.len() + entry.value.len()) >= self.geometry.page_bytes.into() {
+            self.end_page(Some(entry.key))?;
+        }
+        self.pages.push(entry);
         self.last_key.clear();
         self.last_key.extend_from_slice(entry.key);
         self.entry_count += 1;
-        if self.page.size_bytes() >= PAGE_BYTES { self.end_page() } else { Ok(()) }
-    }
-
-    fn end_page(&mut self) -> io::Result<()> {
-        self.pages_bytes += self.page.size_bytes() as u64;
-        let checksum = self.page.flush(&mut self.output)?;
-        let key = &self.last_key[..self.last_key.len().min(INDEXED_KEY_BYTES_MAX)];
-        self.index.put_u64_le(self.pages_bytes);
-        self.index.put_u64_le(self.entry_count);
-        self.index.put_u32_le(checksum);
-        self.index.put_u8(key.len() as u8);
-        self.index.put_slice(key);
         Ok(())
     }
 
-    /// Completes the run.
+    fn end_page(&mut self, next_key: Option<&[u8]>) -> io::Result<()> {
+        if self.pages.open_bytes() == 0 {
+            return Ok(());
+        }
+        let end = Boundary { offset: self.index.end().offset + self.pages.end_page()?, rank: self.entry_count };
+        self.index.add_page(end, &self.last_key, next_key, self.span_bytes_min);
+        if self.index.size_bytes() > self.geometry.index_bytes_max.min(INDEX_BYTES_MAX) {
+            self.index = self.index.joined(2);
+            self.span_bytes_min = end.offset / self.index.span_count() as u64;
+        }
+        if self.pages.completed_bytes() >= TRANSFER_BYTES { self.pages.flush(&mut self.output) } else { Ok(()) }
+    }
+
+    /// Writes the remaining pages.
+    pub(crate) fn into_parts(mut self) -> io::Result<(W, Index, Filter)> {
+        self.end_page(None)?;
+        self.pages.flush(&mut self.output)?;
+        self.index.shrink_to_fit();
+        self.filter.shrink_to_fit();
+        Ok((self.output, self.index, self.filter))
+    }
+}
+
+impl<W: Write + Storage + 'static> RunWriter<W> {
+    /// Completes a run whose index and filter are only in memory, and returns it with its file.
     ///
     /// # Errors
-    /// If the output fails.
-    pub fn finish(mut self) -> io::Result<()> {
-        if self.page.entry_count() > 0 {
-            self.end_page()?;
-        }
-        let mut footer = self.index;
-        let index_bytes = footer.len() as u64;
-        self.filter.0.iter().for_each(|word| footer.put_u64_le(*word));
-        footer.put_u64_le(self.pages_bytes);
-        footer.put_u64_le(index_bytes);
-        footer.put_u32_le(self.tag);
-        footer.put_u32_le(self.filter.0.len() as u32);
-        footer.put_u32_le(MAGIC);
-        footer.put_u32_le(crc32c::crc32c(&footer));
-        self.output.write_all(&footer)?;
-        self.output.flush()
+    /// Same as [`RunWriter::push`].
+    pub fn finish(self) -> io::Result<(Run, Arc<W>)> {
+        let (output, index, filter) = self.into_parts()?;
+        let file = Arc::new(output);
+        let size_bytes = index.end().offset;
+        Ok((Run { storage: Arc::<W>::clone(&file), index, filter, cache: None, tag: 0, size_bytes }, file))
     }
 }

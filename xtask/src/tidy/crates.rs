@@ -44,7 +44,7 @@ const MAY_LINK: [(&str, &[&str]); 48] = [
         "weir-sql",
         &["weir-types", "weir-connector-kinds", "weir-functions", "weir-pg-sql", "weir-pg-types", "weir-sql-visit"],
     ),
-    ("weir-state", &["weir-types", "weir-storage", "weir-durable", "weir-functions"]),
+    ("weir-state", &["weir-types", "weir-sorted-runs", "weir-storage", "weir-durable", "weir-functions"]),
     ("weir-migration", &["weir-types", "weir-connector-kinds", "weir-functions", "weir-sql", "weir-state"]),
     ("weir-inspect", &["weir-types", "weir-formats", "weir-functions", "weir-sql-visit", "weir-state"]),
     (

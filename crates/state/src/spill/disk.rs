@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rustix::fs::{Advice, fadvise};
+use weir_sorted_runs::Storage;
 use weir_types::{Code, Error, Result};
 
 use crate::tenancy::{Resource, Tenant};
@@ -123,16 +124,6 @@ pub(super) struct SpillFile {
 }
 
 impl SpillFile {
-    /// Records that the file cannot be read back, and returns `error`.
-    pub(super) fn mark_damaged(&self, error: Error) -> Error {
-        self.is_damaged.store(true, Ordering::Relaxed);
-        error
-    }
-
-    pub(super) fn is_damaged(&self) -> bool {
-        self.is_damaged.load(Ordering::Relaxed)
-    }
-
     pub(super) fn len(&self) -> u64 {
         self.bytes
     }
@@ -150,22 +141,10 @@ impl SpillFile {
         self.file.read_exact_at(into, offset).map_err(|error| self.mark_damaged(self.disk.failed("read", &error)))
     }
 
-    /// Reads from the page cache without blocking, and returns whether all bytes were there. If not, starts a prefetch,
-    /// so that many reads can be in flight at once.
-    #[cfg(target_os = "linux")]
-    pub(super) fn read_at_hand(&self, offset: u64, into: &mut [u8]) -> bool {
-        use rustix::io::{ReadWriteFlags, preadv2};
-        let wanted = into.len();
-        if preadv2(&self.file, &mut [io::IoSliceMut::new(into)], offset, ReadWriteFlags::NOWAIT) == Ok(wanted) {
-            return true;
-        }
-        let _advised = fadvise(&self.file, offset, std::num::NonZeroU64::new(wanted as u64), Advice::WillNeed);
-        false
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    pub(super) fn read_at_hand(&self, _offset: u64, _into: &mut [u8]) -> bool {
-        false
+    /// Records that the file cannot be read back, and returns `error`.
+    fn mark_damaged(&self, error: Error) -> Error {
+        self.is_damaged.store(true, Ordering::Relaxed);
+        error
     }
 
     /// Corrupts one byte to simulate a failing disk.
@@ -174,6 +153,42 @@ impl SpillFile {
         let mut byte = [0];
         self.read(offset, &mut byte).unwrap();
         self.file.write_all_at(&[!byte[0]], offset).unwrap();
+    }
+}
+
+impl Write for SpillFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.append(bytes).map(|()| bytes.len()).map_err(io::Error::other)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Storage for SpillFile {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read(offset, buffer).map_err(io::Error::other)
+    }
+
+    /// Starts a prefetch if the page cache lacks any of the bytes, so that many reads can be in flight at once.
+    #[cfg(target_os = "linux")]
+    fn try_read(&self, offset: u64, buffer: &mut [u8]) -> bool {
+        use rustix::io::{ReadWriteFlags, preadv2};
+        let wanted = buffer.len();
+        if preadv2(&self.file, &mut [io::IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) == Ok(wanted) {
+            return true;
+        }
+        let _advised = fadvise(&self.file, offset, std::num::NonZeroU64::new(wanted as u64), Advice::WillNeed);
+        false
+    }
+
+    fn report_damage(&self) -> io::Error {
+        io::Error::other(self.mark_damaged(self.disk.damaged()))
+    }
+
+    fn is_damaged(&self) -> bool {
+        self.is_damaged.load(Ordering::Relaxed)
     }
 }
 

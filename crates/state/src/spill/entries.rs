@@ -2,11 +2,13 @@
 //!
 //! After its keys, such a table has the columns of [`crate::schema::view_fields`]: the number of a map, and the key and
 //! the value of an entry. Its store is a log-structured merge tree. Changes collect in memory until the operator is
-//! evicted, and become a sorted [run](super::entry_run). Reads block, so only the threads that serve workers make them.
+//! evicted, and become a sorted [run](super::run). Reads block, so only the threads that serve workers make them.
 //! Incremental checkpoints contain only the changed entries.
 //!
 //! The key of a record is the key hash in big-endian order, followed by the [encoded row](super::rows) without its value.
 //! The entries of a map are therefore adjacent, and records are in the order of snapshot files.
+
+mod record;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -18,10 +20,9 @@ use weir_types::snapshot::StateFile;
 use weir_types::{Error, Result};
 
 use super::disk::SpillDisk;
-use super::entry_run::{Cursor, EntryRun, EntryRunWriter, HashProbe, Record, visit};
 use super::frozen::{Destination, File, FrozenSpill, Granularity};
 use super::rows::{Decoder, Table, put_wide};
-use super::run::{RunFile, Stamp};
+use super::run::{SpillRun, Stamp};
 use crate::format::file::{EXTENSION, check_wanted};
 use crate::snapshot::runs::GONE;
 use crate::tables::changes::Since;
@@ -29,6 +30,8 @@ use crate::tables::frozen::FrozenTable;
 use crate::tables::memory::Memory;
 use crate::tables::values::{Data, Values};
 use crate::tables::varint::{Reader, put, put_signed};
+pub(super) use record::HashProbe;
+use record::{Record, new_run, visit};
 
 /// The memory of a change, without its key and its value.
 const CHANGE_BYTES: usize = 80;
@@ -98,7 +101,10 @@ impl EntryStores {
 
     /// Returns the memory of the indexes.
     pub fn index_bytes(&self) -> usize {
-        self.stores.iter().map(|store| store.state().runs.iter().map(|run| run.index_bytes).sum::<usize>()).sum()
+        self.stores
+            .iter()
+            .map(|store| store.state().runs.iter().map(|run| run.sorted.memory_bytes()).sum::<usize>())
+            .sum()
     }
 
     /// Returns the name and the schema of every table.
@@ -183,7 +189,7 @@ struct State {
     cleared: BTreeSet<Owner>,
     change_bytes: usize,
     /// The runs, oldest first.
-    runs: Vec<Arc<EntryRun>>,
+    runs: Vec<SpillRun>,
     /// The stamp of the last flush, and the total size of all flushes.
     stamp: Stamp,
     flushed_bytes: u64,
@@ -308,7 +314,7 @@ impl EntryStore {
             value.map_or(Ok(()), |value| show(key, value))
         };
         changes.iter().try_for_each(|(key, value)| show_live(key, value.as_deref()))?;
-        visit(seek_all(&runs, &prefix)?, &prefix, |record| {
+        visit(&runs, &prefix, |record| {
             if changes.contains_key(record.key) { Ok(()) } else { show_live(record.key, record.value) }
         })
     }
@@ -326,21 +332,21 @@ impl EntryStore {
         drop(state);
 
         // The tombstones have a run of their own, because a cleared owner may have new entries.
-        let mut tombstones = EntryRunWriter::new(&self.disk, index_bytes_max)?;
+        let mut tombstones = new_run(&self.disk, index_bytes_max)?;
         for Owner(prefix) in &cleared {
-            visit(seek_all(&runs, prefix)?, prefix, |record| match record.value {
-                Some(_) => tombstones.push(Record { key: record.key, stamp, value: None }),
+            visit(&runs, prefix, |record| match record.value {
+                Some(_) => Record { key: record.key, stamp, value: None }.write(&mut tombstones),
                 None => Ok(()),
             })?;
         }
-        let mut writer = EntryRunWriter::new(&self.disk, index_bytes_max)?;
+        let mut writer = new_run(&self.disk, index_bytes_max)?;
         for (key, value) in changes {
-            writer.push(Record { key: &key, stamp, value: value.as_deref() })?;
+            Record { key: &key, stamp, value: value.as_deref() }.write(&mut writer)?;
         }
-        let written = [tombstones.finish()?, writer.finish()?];
+        let written = [tombstones.finish(0, 0)?, writer.finish(0, 0)?];
         let mut state = self.state();
         for run in written.into_iter().flatten() {
-            state.flushed_bytes += run.file.entries_end;
+            state.flushed_bytes += run.size_bytes();
             state.runs.push(run);
         }
         let is_merge_behind = state.runs.len() >= RUNS_MAX;
@@ -356,12 +362,12 @@ impl EntryStore {
         // A later checkpoint may need a tombstone even if no run has the entry.
         let checkpointed_until = state.base.or(state.last).map_or(state.stamp, |checkpointed| checkpointed.stamp);
         drop(state);
-        let mut writer = EntryRunWriter::new(&self.disk, index_bytes_max)?;
+        let mut writer = new_run(&self.disk, index_bytes_max)?;
         visit_files(&files, wanted, |record| {
             let is_needless = first == 0 && record.value.is_none() && record.stamp <= checkpointed_until;
-            if is_needless { Ok(()) } else { writer.push(record) }
+            if is_needless { Ok(()) } else { record.write(&mut writer) }
         })?;
-        let merged = writer.finish()?;
+        let merged = writer.finish(0, 0)?;
         // `files` keeps the old files open, so that the file system does not free them under the lock.
         drop(self.state().runs.splice(first..first + files.len(), merged));
         Ok(())
@@ -394,7 +400,7 @@ impl EntryStore {
 
 impl State {
     fn disk_bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.file.entries_end).sum()
+        self.runs.iter().map(|run| run.size_bytes()).sum()
     }
 
     /// Returns the index from which the runs are due for a merge: the oldest run that is no larger than all newer ones.
@@ -402,8 +408,8 @@ impl State {
     fn first_merged(&self) -> Option<usize> {
         let mut newer_bytes = self.disk_bytes();
         let first = self.runs.iter().position(|run| {
-            newer_bytes -= run.file.entries_end;
-            run.file.entries_end <= newer_bytes
+            newer_bytes -= run.size_bytes();
+            run.size_bytes() <= newer_bytes
         })?;
         (self.runs.len() - first >= MERGED_RUNS_MIN).then_some(first)
     }
@@ -418,22 +424,18 @@ fn with_prefix<'a>(changes: &'a Changes, prefix: &'a [u8]) -> impl Iterator<Item
     later.map(|(key, value)| (&**key, value)).take_while(move |(key, _)| key.starts_with(prefix))
 }
 
-fn files_of(runs: &[Arc<EntryRun>]) -> Vec<Arc<RunFile>> {
-    runs.iter().map(|run| Arc::clone(&run.file)).collect()
-}
-
-fn seek_all(runs: &[Arc<EntryRun>], key: &[u8]) -> Result<Vec<Cursor>> {
-    runs.iter().map(|run| run.seek(key)).collect()
+fn files_of(runs: &[SpillRun]) -> Vec<SpillRun> {
+    runs.iter().map(SpillRun::for_scan).collect()
 }
 
 /// Calls `show` with the newest record of every key in `files`, until `wanted` returns false.
 fn visit_files(
-    files: &[Arc<RunFile>],
+    files: &[SpillRun],
     wanted: &dyn Fn() -> bool,
     mut show: impl FnMut(Record<'_>) -> Result<()>,
 ) -> Result<()> {
     let mut seen = 0_usize;
-    visit(files.iter().map(Cursor::at_start).collect::<Result<_>>()?, &[], |record| {
+    visit(files, &[], |record| {
         if seen.is_multiple_of(ASKED_EVERY) {
             check_wanted(wanted)?;
         }
@@ -445,7 +447,7 @@ fn visit_files(
 /// Writes the records of `files` that are newer than `base` to a snapshot, and their tombstones if `has_tombstones`.
 pub(super) fn write_entries(
     table: &Table,
-    files: &[Arc<RunFile>],
+    files: &[SpillRun],
     (base, has_tombstones): (Option<Stamp>, bool),
     to: &mut Destination<'_>,
 ) -> Result<()> {

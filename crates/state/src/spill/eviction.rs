@@ -13,8 +13,9 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
 use super::items::{EagerRows, ITEMIZED_ROWS_MIN, Item, ItemEviction, Outline};
+use super::key_run::{Entry, KeyRunWriter};
 use super::rows::{Table, restore_order};
-use super::run::{Entry, RunWriter, Stamp};
+use super::run::Stamp;
 use super::timers::Timer;
 use crate::format::columns;
 use crate::snapshot::gather::{Gathered, gather_columns};
@@ -219,7 +220,7 @@ impl<'t> Eviction<'t> {
         mut self,
         range: KeyRange,
         mut marks: Marks<'_>,
-        run: &mut RunWriter,
+        run: &mut KeyRunWriter,
         stores: &mut [(usize, ItemEviction<'_>)],
     ) -> Result<(u64, u64)> {
         let mut rows = Vec::new();

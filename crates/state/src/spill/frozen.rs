@@ -14,9 +14,10 @@ use weir_types::snapshot::{SHARED_PREFIX, StateFile};
 
 use super::entries::write_entries;
 use super::items::{Change, ItemReader, read_outlines};
+use super::key_run::Entry;
 use super::merge::{ASKED_EVERY, visit};
 use super::rows::{Decoder, Table, batch_bytes, hash_field};
-use super::run::{Entry, RunFile, Stamp};
+use super::run::{SpillRun, Stamp};
 use crate::format::file::{BLOCK_ROWS, EXTENSION, check_wanted, delete_files};
 use crate::format::writer::TableWriter;
 use crate::snapshot::runs::{ERASED, GONE};
@@ -26,7 +27,7 @@ use crate::tables::memory::{Memory, MemoryReservation};
 /// Spilled tables as of a barrier. It keeps their runs on disk until it is dropped.
 #[derive(Debug)]
 pub struct FrozenSpill {
-    pub(super) runs: Vec<Arc<RunFile>>,
+    pub(super) runs: Vec<SpillRun>,
     pub(super) tables: Vec<Table>,
     pub(super) items: Vec<FrozenItems>,
     pub(super) granularity: Granularity,
@@ -39,7 +40,7 @@ pub struct FrozenSpill {
 #[derive(Debug)]
 pub(super) struct FrozenItems {
     pub(super) table: usize,
-    pub(super) runs: Vec<Arc<RunFile>>,
+    pub(super) runs: Vec<SpillRun>,
 }
 
 /// The unit of state that a newer run replaces.
@@ -86,7 +87,7 @@ pub fn write_spilled(
 impl FrozenSpill {
     /// Returns whether reading one of the runs has failed. That state can only be recovered from a snapshot.
     pub fn is_damaged(&self) -> bool {
-        self.runs.iter().chain(self.items.iter().flat_map(|items| &items.runs)).any(|run| run.file.is_damaged())
+        self.runs.iter().chain(self.items.iter().flat_map(|items| &items.runs)).any(|run| run.sorted.is_damaged())
     }
 
     pub(crate) fn table_names(&self) -> impl Iterator<Item = &str> {
@@ -122,7 +123,7 @@ impl FrozenSpill {
         let mut decoders = [Decoder::new(&self.tables), Decoder::new(&tombstone_tables)];
         let mut items = Vec::new();
         for FrozenItems { table, runs } in &self.items {
-            items.push((*table, ItemReader::of_files(runs.iter().filter(|run| is_new(run.newest)))?));
+            items.push((*table, ItemReader::new(runs.iter().filter(|run| is_new(run.newest)), 0)?));
         }
         visit(&runs, to.wanted, |entry| {
             if !is_new(entry.stamp) {

@@ -1,8 +1,5 @@
 //! Reads several runs as one merged sequence, and compacts them into a single run.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,10 +7,10 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
 use super::disk::SpillDisk;
-use super::entries::EntryStores;
-use super::entry_run::HashProbe;
+use super::entries::{EntryStores, HashProbe};
 use super::items::read_outlines;
-use super::run::{Entry, Expected, Run, RunFile, RunWriter, Scan, Stamp};
+use super::key_run::{Entry, KeyRun, KeyRunWriter};
+use super::run::{Expected, SpillRun, Stamp, malformed, merge_from, spill_error};
 use super::timers::{LiveTimers, Timer, Timers};
 use crate::format::file::check_wanted;
 
@@ -35,32 +32,24 @@ pub(super) fn full_level<R>(runs: &[R], level: impl Fn(&R) -> u32) -> Option<(Ra
 /// Calls `show` for each entry that no newer one replaces, in hash order and then newest first. `runs` must be oldest
 /// first.
 pub(super) fn visit(
-    runs: &[Arc<RunFile>],
+    runs: &[SpillRun],
     wanted: &dyn Fn() -> bool,
     mut show: impl FnMut(Entry<'_>) -> Result<()>,
 ) -> Result<()> {
-    let mut scans: Vec<Scan> = runs.iter().rev().map(|run| Scan::new(run, 0..run.entries_end)).collect();
-    let mut heads = BinaryHeap::new();
-    for (age, scan) in scans.iter_mut().enumerate() {
-        heads.extend(scan.peek()?.map(|hash| Reverse((hash, age))));
-    }
+    let mut merge = merge_from(runs.iter(), &[])?;
     let mut replaced = None;
     let mut seen = 0_u32;
-    while let Some(mut head) = heads.peek_mut() {
+    while let Some((_, stored)) = merge.entry() {
         if seen.is_multiple_of(ASKED_EVERY) {
             check_wanted(wanted)?;
         }
         seen = seen.wrapping_add(1);
-        let Reverse((hash, age)) = *head;
-        let entry = scans[age].take()?;
-        if replaced != Some(hash) {
-            replaced = entry.replaces.then_some(hash);
+        let entry = Entry::decode(stored).ok_or_else(malformed)?;
+        if replaced != Some(entry.hash) {
+            replaced = entry.replaces.then_some(entry.hash);
             show(entry)?;
         }
-        match scans[age].peek()? {
-            Some(next) => *head = Reverse((next, age)),
-            None => drop(PeekMut::pop(head)),
-        }
+        merge.step().map_err(spill_error)?;
     }
     Ok(())
 }
@@ -72,7 +61,7 @@ pub struct Merge {
     pub(super) range: KeyRange,
     /// The indexes of the runs to merge.
     pub(super) places: Range<usize>,
-    pub(super) files: Vec<Arc<RunFile>>,
+    pub(super) files: Vec<SpillRun>,
     pub(super) timers: Vec<Timers>,
     pub(super) expected: Expected,
     pub(super) level: u32,
@@ -97,7 +86,7 @@ pub(super) struct Purge {
 #[derive(Debug)]
 pub struct Merged {
     pub(super) places: Range<usize>,
-    pub(super) run: Option<Run>,
+    pub(super) run: Option<KeyRun>,
     /// Whether the merge dropped expired rows, which earlier checkpoints still contain.
     pub(super) has_expired: bool,
     /// The ascending hashes of the expired keys that have state in entry stores or item stores.
@@ -126,7 +115,7 @@ impl Merge {
     /// # Errors
     /// `IO`, `RESOURCE_EXHAUSTED`, `CANCELLED`.
     pub fn run(mut self, wanted: &dyn Fn() -> bool) -> Result<Merged> {
-        let mut writer = RunWriter::new(&self.disk, self.range, self.expected)?;
+        let mut writer = KeyRunWriter::new(&self.disk, self.range, self.expected)?;
         let mut has_expired = false;
         let mut expired_owners = Vec::new();
         let mut expired_items = Vec::new();
@@ -154,26 +143,7 @@ impl Merge {
             }
             if is_needless { Ok(()) } else { writer.push(entry) }
         })?;
-        let run = writer.finish(self.level, || earliest_live(&mut self.timers, &live))?;
+        let run = writer.finish(self.level, live.among(self.timers))?;
         Ok(Merged { places: self.places, run, has_expired, expired_owners, expired_items, garbage: self.garbage })
     }
-}
-
-/// Removes and returns the earliest timer that may belong to a retained entry, discarding those before it.
-fn earliest_live(all: &mut [Timers], live: &LiveTimers) -> Result<Option<Timer>> {
-    while let Some(timer) = earliest(all)? {
-        if live.may_contain(timer) {
-            return Ok(Some(timer));
-        }
-    }
-    Ok(None)
-}
-
-/// Removes the earliest timer from every run that has it, and returns it.
-fn earliest(all: &mut [Timers]) -> Result<Option<Timer>> {
-    let earliest = all.iter().filter_map(Timers::peek).min();
-    for timers in all.iter_mut().filter(|timers| earliest.is_some() && timers.peek() == earliest) {
-        timers.take_until(i64::MAX)?;
-    }
-    Ok(earliest)
 }

@@ -10,15 +10,13 @@
 //! runs.
 
 mod batches;
-mod blocks;
 mod cache;
 mod disk;
 mod entries;
-mod entry_run;
 mod eviction;
-mod filter;
 mod frozen;
 mod items;
+mod key_run;
 mod merge;
 mod rows;
 mod run;

@@ -1,313 +1,161 @@
-//! The file format of a spilled run: entries in key-hash order, followed by the run's timers. Blocks are small enough
-//! to be read for a single key.
+//! A [sorted run](weir_sorted_runs) on the spill disk, with the facts about its entries that decide when it is merged.
 //!
-//! ```text
-//! entry   hash: 8 bytes, stamp · 8 + has outlines · 4 + replaces · 2 + has a timer, [timer], [length, outlines],
-//!         length, rows
-//! ```
-//!
-//! Invariant: entries with the same hash are adjacent, with the newest first, and the entries of one eviction are in
-//! row order.
+//! Whole keys, items and the entries of views differ only in how they encode their keys and values. Every key of those starts with
+//! the key hash in big-endian order, so runs are in the order of snapshot files.
 
-use std::ops::Range;
+use std::io;
 use std::sync::Arc;
 
-use weir_types::Result;
-use weir_types::key_range::KeyRange;
+use weir_sorted_runs::{Cursor, Direction, Entry, Filter, Geometry, KeyHash, Merge, Run, RunWriter};
+use weir_types::{Code, Error, Result};
 
-use super::blocks::{BlockWriter, Blocks, TRANSFER_BYTES, spans};
 use super::disk::{SpillDisk, SpillFile};
-use super::filter::{Filter, false_positives};
-use super::timers::{Timer, Timers};
-use crate::tables::varint::{Reader, put, put_signed};
 
-/// The size at which a block is closed.
-const BLOCK_BYTES: usize = 512;
-/// The approximate size of an entry, excluding its rows.
-pub(super) const ENTRY_BYTES: usize = 12;
-/// The number of bytes that cost as much as one extra read: a page, which is the smallest unit of disk I/O.
-const BYTES_AS_DEAR_AS_A_READ: f64 = 4096.0;
+/// The size at which a page ends. Most lookups read one page for one key.
+const PAGE_BYTES: u16 = 1024;
 
 /// The time of an eviction, in milliseconds since an arbitrary origin. It increases strictly from run to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp(pub(super) u64);
 
-/// The state of the keys with one hash, as of one eviction.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Entry<'a> {
-    pub(super) hash: u64,
-    pub(super) stamp: Stamp,
-    /// Whether this entry replaces older entries of the hash.
-    pub(super) replaces: bool,
-    /// The time at which the operator must process the key again, if any.
-    pub(super) due_ms: Option<i64>,
-    /// The encoded rows; see [`super::rows`]. Empty if the key has been deleted, or has only items.
-    pub(super) rows: &'a [u8],
-    /// The encoded outlines of the tables in which the key is spilled by [item](super::items).
-    pub(super) outlines: &'a [u8],
-}
-
-impl<'a> Entry<'a> {
-    #[inline]
-    fn read(bytes: &mut Reader<'a>) -> Option<Self> {
-        let hash = bytes.word()?;
-        let flags = bytes.number()?;
-        let due_ms = if flags & 1 == 1 { Some(bytes.signed()?) } else { None };
-        let outlines = if flags & 4 == 4 { bytes.counted()? } else { &[] };
-        let rows = bytes.counted()?;
-        Some(Self { hash, stamp: Stamp(flags >> 3), replaces: flags & 2 == 2, due_ms, rows, outlines })
-    }
-
-    /// Returns whether the entry records only that the key has been deleted.
-    pub(super) fn is_empty(&self) -> bool {
-        self.rows.is_empty() && self.outlines.is_empty()
-    }
-
-    /// Returns the approximate size of the entry in a run.
-    pub(super) fn bytes(&self) -> u64 {
-        (ENTRY_BYTES + self.rows.len() + self.outlines.len()) as u64
-    }
-}
-
-/// The immutable part of a run, which is shared with merges and snapshots.
-#[derive(Debug)]
-pub(super) struct RunFile {
-    pub(super) file: SpillFile,
-    /// The offset at which the entries end and the timers begin.
-    pub(super) entries_end: u64,
+/// A run that is not empty. Its clones share the file, the index and the filter.
+#[derive(Clone, Debug)]
+pub(super) struct SpillRun {
+    pub(super) sorted: Arc<Run>,
+    pub(super) file: Arc<SpillFile>,
     /// The stamp of the newest entry.
     pub(super) newest: Stamp,
-}
-
-/// A run with its in-memory Bloom filter and index.
-#[derive(Debug)]
-pub(super) struct Run {
-    pub(super) file: Arc<RunFile>,
-    pub(super) filter: Filter,
-    /// A sparse index of (first hash, offset), for blocks that start with the first entry of a hash.
-    index: Vec<(u64, u64)>,
-    pub(super) timers: Timers,
-    /// The number of distinct hashes.
-    pub(super) keys: usize,
-    /// The total row size of the largest hash, in bytes.
-    pub(super) largest_key_bytes: u64,
-    /// The stamp of the oldest entry that has rows and no timer.
+    /// The stamp of the oldest entry that can expire.
     pub(super) oldest: Option<Stamp>,
+    /// The size of the largest key that has entries in this run.
+    pub(super) largest_key_bytes: u64,
     /// The merge level, which is never higher than that of an older run.
     pub(super) level: u32,
 }
 
-impl Run {
-    /// Calls `show` for the entries of the ascending `hashes` until it returns false. Returns the number of bytes read.
-    pub(super) fn find(&self, hashes: &[u64], show: &mut dyn FnMut(Entry<'_>) -> bool) -> Result<u64> {
-        let mut blocks = Blocks::new(&self.file, 0..0, TRANSFER_BYTES);
-        blocks.read_spans(spans(&self.index, self.file.entries_end, hashes), |blocks, mut wanted| {
-            while let Some(block) = blocks.next()? {
-                let mut bytes = Reader(blocks.bytes(block));
-                while !bytes.0.is_empty() {
-                    let entry = Entry::read(&mut bytes).ok_or_else(|| blocks.damaged())?;
-                    wanted = &wanted[wanted.iter().take_while(|hash| **hash < entry.hash).count()..];
-                    match wanted.first() {
-                        None => return Ok(true),
-                        Some(hash) if *hash == entry.hash && !show(entry) => return Ok(false),
-                        Some(_) => {}
-                    }
-                }
-            }
-            Ok(true)
-        })
+impl SpillRun {
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.file.len()
     }
 
-    /// Returns a scan of the part of the run that can contain entries of `hash`.
-    pub(super) fn scan_around(&self, hash: u64) -> Option<Scan> {
-        let (span, _) = spans(&self.index, self.file.entries_end, &[hash]).pop()?;
-        Some(Scan::new(&self.file, span))
+    /// Returns the number of keys in the filter.
+    pub(super) fn keys(&self) -> usize {
+        self.sorted.filter().key_count()
     }
 
-    /// Returns the memory that the filter and the index use, in bytes.
-    pub(super) fn memory(&self) -> usize {
-        self.filter.bytes() + size_of_val(self.index.as_slice())
+    /// Returns a handle for a merge or a snapshot, which does not keep the index and the filter in memory.
+    pub(super) fn for_scan(&self) -> Self {
+        Self { sorted: Arc::new(self.sorted.without_index()), ..self.clone() }
     }
 
-    /// Returns the fraction of lookups of absent keys that cause a disk read.
-    pub(super) fn false_positives(&self) -> f64 {
-        false_positives(self.filter.bytes(), self.keys)
+    /// Returns a cursor at the first entry that is not less than `key`. Blocks.
+    pub(super) fn seek(&self, key: &[u8]) -> Result<Cursor> {
+        let mut cursor = Cursor::new(Arc::clone(&self.sorted));
+        cursor.seek(key, Direction::Forward).map_err(spill_error)?;
+        Ok(cursor)
     }
 
-    /// Returns the ways to save memory, each with its cost in extra reads per lookup and byte saved. `found` is the
-    /// fraction of lookups whose key is in this run.
-    pub(super) fn savings(&self, found: f64) -> impl Iterator<Item = (Saving, f64)> {
-        let span = self.file.entries_end as f64 / self.index.len().max(1) as f64 / BYTES_AS_DEAR_AS_A_READ;
-        let halved = self.filter.bytes_if_halved(self.keys);
-        let mistaken = false_positives(halved, self.keys) - self.false_positives();
-        let filter = (Saving::Filter, mistaken * (1.0 + span), self.filter.bytes() - halved);
-        let thinned = self.index.len() / 2 * size_of::<(u64, u64)>();
-        let index = (Saving::Index, (found + self.false_positives()) * span, thinned);
-        let possible = [filter, index].into_iter().filter(|(.., bytes)| *bytes > 0);
-        possible.map(|(saving, reads, bytes)| (saving, reads / bytes as f64))
-    }
-
-    /// Reduces the run's memory use at the cost of more disk reads.
-    pub(super) fn save(&mut self, saving: Saving) {
-        match saving {
-            Saving::Filter => self.filter.halve(self.keys),
-            Saving::Index => self.index = self.index.iter().copied().step_by(2).collect(),
-        }
+    /// Calls `show` with the entries of the ascending `prefixes` until it returns false, or `None` for a malformed entry. Returns the
+    /// number of bytes read. Blocks.
+    pub(super) fn find<const N: usize>(
+        &self,
+        prefixes: &[[u8; N]],
+        mut show: impl FnMut(Entry<'_>) -> Option<bool>,
+    ) -> Result<u64> {
+        let mut outcome = Some(true);
+        let read_bytes = self.sorted.find(prefixes, &mut |entry| {
+            outcome = show(entry);
+            outcome == Some(true)
+        });
+        outcome.ok_or_else(malformed)?;
+        read_bytes.map_err(spill_error)
     }
 }
 
-/// The in-memory structure of a run that is halved to save memory.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Saving {
-    Filter,
-    Index,
+/// Returns a merge at the first entry that is not less than `key`. The runs are given oldest first, and the merge returns the
+/// entries of one key newest first. Blocks.
+pub(super) fn merge_from<'a>(runs: impl DoubleEndedIterator<Item = &'a SpillRun>, key: &[u8]) -> Result<Merge> {
+    let mut merge = Merge::new(runs.rev().map(|run| Arc::clone(&run.sorted)), Direction::Forward);
+    merge.seek(key).map_err(spill_error)?;
+    Ok(merge)
 }
 
-/// A sequential reader of the entries in a part of a run.
-#[derive(Debug)]
-pub(super) struct Scan {
-    blocks: Blocks,
-    /// The unread part of the current block.
-    block: Range<usize>,
-}
-
-impl Scan {
-    pub(super) fn new(file: &Arc<RunFile>, span: Range<u64>) -> Self {
-        Self { blocks: Blocks::new(file, span, TRANSFER_BYTES), block: 0..0 }
-    }
-
-    /// Returns the hash of the entry that [`Scan::take`] returns next, or `None` at the end.
-    #[inline]
-    pub(super) fn peek(&mut self) -> Result<Option<u64>> {
-        if self.block.is_empty() {
-            let Some(block) = self.blocks.next()? else { return Ok(None) };
-            self.block = block;
-        }
-        Ok(Reader(self.blocks.bytes(self.block.clone())).word())
-    }
-
-    #[inline]
-    pub(super) fn take(&mut self) -> Result<Entry<'_>> {
-        let mut bytes = Reader(self.blocks.bytes(self.block.clone()));
-        let entry = Entry::read(&mut bytes).ok_or_else(|| self.blocks.damaged())?;
-        self.block.start = self.block.end - bytes.0.len();
-        Ok(entry)
-    }
-}
-
-/// Upper bounds on the keys and bytes of a run, known before it is written.
+/// The limits of a run that are known before it is written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
+    /// The greatest number of keys in the filter. A run with none has no filter.
     pub(super) keys: usize,
-    pub(super) bytes: u64,
-    /// The memory limit for the filter and the index.
+    /// The memory limit for the filter, and also that for the index.
     pub(super) memory: usize,
 }
 
-/// Writes a run: entries, then timers.
-pub(super) struct RunWriter {
-    blocks: BlockWriter,
-    /// Whether the open block starts in the middle of a hash's entries.
-    continues: bool,
-    filter: Filter,
-    index: Vec<(u64, u64)>,
-    /// The minimum distance between indexed blocks, in bytes.
-    stride: u64,
-    last: Option<u64>,
-    keys: usize,
-    /// The total size of the current hash's rows so far.
-    key_bytes: u64,
-    largest_key_bytes: u64,
+/// Writes entries, which must be in the order of their keys.
+pub(super) struct SpillRunWriter {
+    writer: RunWriter<SpillFile>,
+    encoded: Vec<u8>,
+    /// `None` while the run is empty.
+    newest: Option<Stamp>,
     oldest: Option<Stamp>,
-    newest: Stamp,
 }
 
-impl RunWriter {
-    pub(super) fn new(disk: &Arc<SpillDisk>, range: KeyRange, expected: Expected) -> Result<Self> {
-        Ok(Self {
-            blocks: BlockWriter::new(disk, BLOCK_BYTES)?,
-            continues: false,
-            filter: Filter::new(range, expected.keys, expected.memory),
-            index: Vec::new(),
-            stride: expected.bytes / (expected.memory / size_of::<(u64, u64)>()).max(1) as u64,
-            last: None,
-            keys: 0,
-            key_bytes: 0,
-            largest_key_bytes: 0,
-            oldest: None,
-            newest: Stamp::default(),
-        })
+impl SpillRunWriter {
+    /// Begins a run whose index has the first `indexed_key_bytes` of keys.
+    pub(super) fn new(disk: &Arc<SpillDisk>, indexed_key_bytes: usize, expected: Expected) -> Result<Self> {
+        let indexed_key_bytes = indexed_key_bytes.try_into().unwrap_or(u8::MAX);
+        let geometry = Geometry { page_bytes: PAGE_BYTES, indexed_key_bytes, index_bytes_max: expected.memory };
+        let filter = (expected.keys > 0).then(|| Filter::with_capacity(expected.keys, expected.memory));
+        let writer = RunWriter::new(disk.create()?, geometry, filter.unwrap_or_default());
+        Ok(Self { writer, encoded: Vec::new(), newest: None, oldest: None })
     }
 
-    pub(super) fn push(&mut self, entry: Entry<'_>) -> Result<()> {
-        let is_new = self.last.replace(entry.hash) != Some(entry.hash);
-        if is_new {
-            self.filter.insert(entry.hash);
-            self.keys += 1;
-            self.key_bytes = 0;
-            // Give large keys their own blocks, so that looking up a small key does not read a large one.
-            if self.continues || entry.rows.len() > BLOCK_BYTES {
-                self.blocks.end_block()?;
-            }
-        }
-        if !self.blocks.is_in_block() {
-            let offset = self.blocks.offset();
-            if is_new && self.index.last().is_none_or(|(_, last)| offset - last >= self.stride) {
-                self.index.push((entry.hash, offset));
-            }
-            self.continues = !is_new;
-        }
-        self.key_bytes += entry.rows.len() as u64;
-        self.largest_key_bytes = self.largest_key_bytes.max(self.key_bytes);
-        self.newest = self.newest.max(entry.stamp);
-        if entry.due_ms.is_none() && !entry.is_empty() {
-            self.oldest = Some(self.oldest.map_or(entry.stamp, |oldest| oldest.min(entry.stamp)));
-        }
-        self.blocks.add(|block| {
-            block.extend_from_slice(&entry.hash.to_le_bytes());
-            let has_outlines = !entry.outlines.is_empty();
-            let flags =
-                u64::from(has_outlines) << 2 | u64::from(entry.replaces) << 1 | u64::from(entry.due_ms.is_some());
-            put(block, entry.stamp.0 << 3 | flags);
-            entry.due_ms.into_iter().for_each(|due_ms| put_signed(block, due_ms));
-            if has_outlines {
-                put(block, entry.outlines.len() as u64);
-                block.extend_from_slice(entry.outlines);
-            }
-            put(block, entry.rows.len() as u64);
-            block.extend_from_slice(entry.rows);
-        })
+    #[inline]
+    pub(super) fn add_to_filter(&mut self, hash: KeyHash) {
+        self.writer.add_to_filter(hash);
     }
 
-    /// Appends the timers, which must be in ascending order, and finishes the run. Returns `None` if it has no entries.
-    pub(super) fn finish(
-        mut self,
-        level: u32,
-        mut timers: impl FnMut() -> Result<Option<Timer>>,
-    ) -> Result<Option<Run>> {
-        if self.keys == 0 {
-            return Ok(None);
-        }
-        self.blocks.end_block()?;
-        let entries_end = self.blocks.offset();
-        while let Some(timer) = timers()? {
-            self.blocks.add(|block| timer.write(block))?;
-        }
-        let Self { blocks, mut filter, mut index, keys, largest_key_bytes, oldest, newest, .. } = self;
-        let file = blocks.finish()?;
-        filter.fit(keys);
-        index.shrink_to_fit();
-        let span = entries_end..file.len();
-        let file = Arc::new(RunFile { file, entries_end, newest });
-        Ok(Some(Run {
-            timers: Timers::open(&file, span)?,
-            file,
-            filter,
-            index,
-            keys,
-            largest_key_bytes,
-            oldest,
-            level,
-        }))
+    /// Records the stamp of an entry that can expire.
+    #[inline]
+    pub(super) fn add_expiring(&mut self, stamp: Stamp) {
+        self.oldest = Some(self.oldest.map_or(stamp, |oldest| oldest.min(stamp)));
     }
+
+    /// Appends the entry whose key and value the two functions encode.
+    #[inline]
+    pub(super) fn push(
+        &mut self,
+        stamp: Stamp,
+        write_key: impl FnOnce(&mut Vec<u8>),
+        write_value: impl FnOnce(&mut Vec<u8>),
+    ) -> Result<()> {
+        self.newest = self.newest.max(Some(stamp));
+        self.encoded.clear();
+        write_key(&mut self.encoded);
+        let key_bytes = self.encoded.len();
+        write_value(&mut self.encoded);
+        let (key, value) = self.encoded.split_at(key_bytes);
+        self.writer.push(Entry { key, value }).map_err(spill_error)
+    }
+
+    /// Returns the run, or `None` if it has no entries.
+    pub(super) fn finish(self, level: u32, largest_key_bytes: u64) -> Result<Option<SpillRun>> {
+        let Some(newest) = self.newest else { return Ok(None) };
+        let (sorted, file) = self.writer.finish().map_err(spill_error)?;
+        Ok(Some(SpillRun { sorted: Arc::new(sorted), file, newest, oldest: self.oldest, largest_key_bytes, level }))
+    }
+}
+
+/// Converts the error of a run, which usually wraps that of its [`SpillFile`].
+#[cold]
+pub(super) fn spill_error(error: io::Error) -> Error {
+    error.downcast().unwrap_or_else(|error: io::Error| match error.kind() {
+        io::ErrorKind::FileTooLarge => Error::new(Code::ResourceExhausted, "a row of state exceeds 4 GiB")
+            .with_hint("A row of state is stored in one piece: group or join by more columns."),
+        _ => Error::internal(format!("could not spill state: {error}")),
+    })
+}
+
+/// Returns the error for an entry that cannot be decoded although its checksum is right.
+#[cold]
+pub(super) fn malformed() -> Error {
+    Error::internal("an entry of spilled state is malformed")
 }

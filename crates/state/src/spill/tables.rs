@@ -18,13 +18,14 @@ use weir_types::Result;
 use weir_types::key_range::KeyRange;
 
 use super::disk::SpillDisk;
-use super::entry_run::HashProbe;
+use super::entries::HashProbe;
 use super::eviction::{Evicted, Eviction, Marks};
 use super::frozen::{FrozenItems, FrozenSpill, Granularity};
 use super::items::{ItemEviction, ItemStore};
+use super::key_run::{KeyRun, KeyRunWriter};
 use super::merge::{FAN_OUT, Merge, Merged, Purge, full_level};
 use super::rows::Table;
-use super::run::{Expected, Run, RunWriter, Stamp};
+use super::run::{Expected, SpillRun, Stamp};
 use crate::tables::changes::Since;
 use crate::tables::memory::Memory;
 use appended::AppendedKeys;
@@ -69,7 +70,7 @@ pub struct SpilledTables {
     /// The tables, indexed by the table numbers used in entries.
     tables: Vec<Table>,
     /// The runs, oldest first.
-    runs: Vec<Run>,
+    runs: Vec<KeyRun>,
     items: Vec<ItemStore>,
     completions: Completions,
     resident: HashSet<u64>,
@@ -152,13 +153,14 @@ impl SpilledTables {
 
     /// Returns the total size of the runs on disk.
     pub fn disk_bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.file.file.len()).chain(self.items.iter().map(ItemStore::disk_bytes)).sum()
+        let runs = self.runs.iter().map(|run| run.entries.size_bytes() + run.timers.disk_bytes());
+        runs.chain(self.items.iter().map(ItemStore::disk_bytes)).sum()
     }
 
     /// Returns the size of the largest key in any run.
     pub fn largest_key_bytes(&self) -> u64 {
         let items: u64 = self.items.iter().map(ItemStore::largest_key_bytes).sum();
-        items + self.runs.iter().map(|run| run.largest_key_bytes).max().unwrap_or(0)
+        items + self.runs.iter().map(|run| run.entries.largest_key_bytes).max().unwrap_or(0)
     }
 
     /// Returns the name and schema of every table that has been spilled.
@@ -173,7 +175,15 @@ impl SpilledTables {
 
     /// Returns the memory that the filters and indexes use.
     pub fn index_bytes(&self) -> usize {
-        self.runs.iter().map(Run::memory).chain(self.items.iter().map(ItemStore::index_bytes)).sum()
+        self.entry_index_bytes() + self.item_index_bytes()
+    }
+
+    fn entry_index_bytes(&self) -> usize {
+        self.runs.iter().map(|run| run.entries.sorted.memory_bytes()).sum()
+    }
+
+    fn item_index_bytes(&self) -> usize {
+        self.items.iter().map(ItemStore::index_bytes).sum()
     }
 
     /// Returns the memory used to track resident keys, which is freed when the operator's state is evicted.
@@ -193,7 +203,7 @@ impl SpilledTables {
     }
 
     fn live_entry_bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.file.entries_end).sum::<u64>().saturating_sub(self.garbage_bytes)
+        self.runs.iter().map(|run| run.entries.size_bytes()).sum::<u64>().saturating_sub(self.garbage_bytes)
     }
 
     /// Writes the operator's evicted rows of these tables to a new run. No key is resident afterwards. Performs
@@ -224,7 +234,7 @@ impl SpilledTables {
         let timers = &mut evicted.timers;
         timers.sort_unstable_by_key(|timer| (timer.hash, timer.due_ms));
         timers.dedup_by_key(|timer| timer.hash);
-        let mut run = RunWriter::new(&self.disk, self.range, Expected { keys, bytes: 0, memory: limits.index })?;
+        let mut run = KeyRunWriter::new(&self.disk, self.range, Expected { keys, memory: limits.index })?;
         let replaced = replaced.into_iter().peekable();
         let numbers: Vec<Option<usize>> = (0..self.items.len()).map(|store| self.table_of_store(store)).collect();
         let mut stores = Vec::new();
@@ -244,8 +254,7 @@ impl SpilledTables {
             self.evicted_bytes += items.finish()?;
         }
         timers.sort_unstable();
-        let mut timers = timers.iter().copied();
-        self.runs.extend(run.finish(0, || Ok(timers.next()))?);
+        self.runs.extend(run.finish(0, timers.iter().copied().map(Ok))?);
         self.evicted_bytes += bytes;
         self.garbage_bytes += std::mem::take(&mut self.replaced_bytes) + empty;
         self.shrink(limits.index);
@@ -256,32 +265,24 @@ impl SpilledTables {
         Stamp(now_ms.saturating_sub(*self.origin_ms.get_or_insert(now_ms)).max(0).unsigned_abs())
     }
 
-    /// Shrinks filters and indexes until they fit in `bytes_max`, starting where that adds the fewest reads. Small runs
-    /// thus keep their filters longest (Dayan, Athanassoulis and Idreos, "Monkey: Optimal Navigable Key-Value Store",
-    /// 2017).
+    /// Shrinks filters and indexes until they fit in `bytes_max`. The runs of whole keys may keep half of it.
     fn shrink(&mut self, bytes_max: usize) {
-        let of_entries: usize = self.runs.iter().map(Run::memory).sum();
-        let of_items: usize = self.items.iter().map(ItemStore::index_bytes).sum();
-        let items_share = (bytes_max - of_entries.min(bytes_max / 2)) as f64 / of_items.max(1) as f64;
-        self.items
-            .iter_mut()
-            .for_each(|items| items.shrink((items.index_bytes() as f64 * items_share).ceil() as usize));
-        let keys = self.runs.iter().map(|run| run.keys).sum::<usize>() as f64;
-        while self.index_bytes() > bytes_max {
-            let savings = self.runs.iter().enumerate().flat_map(|(place, run)| {
-                run.savings(run.keys as f64 / keys).map(move |(saving, price)| (place, saving, price))
-            });
-            let Some((place, saving, _)) = savings.min_by(|one, other| one.2.total_cmp(&other.2)) else { return };
-            self.runs[place].save(saving);
+        let of_items = bytes_max - self.entry_index_bytes().min(bytes_max / 2);
+        let items_share = of_items as f64 / self.item_index_bytes().max(1) as f64;
+        for items in &mut self.items {
+            items.shrink((items.index_bytes() as f64 * items_share).ceil() as usize);
         }
+        let of_entries = bytes_max.saturating_sub(self.item_index_bytes());
+        weir_sorted_runs::shrink(self.runs.iter_mut().map(|run| &mut run.entries.sorted), of_entries);
     }
 
     /// Returns the oldest runs, through the last one with a useless filter, if the newer ones justify rewriting the
     /// first.
     fn unfiltered(&self) -> Option<Range<usize>> {
-        let last = self.runs.iter().rposition(|run| run.false_positives() > FALSE_POSITIVES_MAX)?;
-        let newer: u64 = self.runs[1..=last].iter().map(|run| run.file.entries_end).sum();
-        (newer * FAN_OUT as u64 > self.runs[0].file.entries_end).then_some(0..last + 1)
+        let last =
+            self.runs.iter().rposition(|run| run.entries.sorted.filter().false_positives() > FALSE_POSITIVES_MAX)?;
+        let newer: u64 = self.runs[1..=last].iter().map(|run| run.entries.size_bytes()).sum();
+        (newer * FAN_OUT as u64 > self.runs[0].entries.size_bytes()).then_some(0..last + 1)
     }
 
     /// Returns the merge that is due, if any. No other merge may be in progress. The first rule that applies selects
@@ -294,25 +295,24 @@ impl SpilledTables {
     ///   logarithmic.
     pub fn merge_due(&mut self, now_ms: i64, limits: Limits) -> Option<Merge> {
         let now = self.stamp_of(now_ms);
-        let oldest = self.runs.iter().filter_map(|run| run.oldest).min();
+        let oldest = self.runs.iter().filter_map(|run| run.entries.oldest).min();
         let is_stale = oldest.is_some_and(|oldest| oldest < self.stale_before(now));
         let (places, level) = if is_stale || self.garbage_bytes > self.live_entry_bytes() {
-            (0..self.runs.len(), self.runs.first()?.level)
+            (0..self.runs.len(), self.runs.first()?.entries.level)
         } else if let Some(places) = self.unfiltered() {
-            (places, self.runs[0].level)
+            (places, self.runs[0].entries.level)
         } else {
-            full_level(&self.runs, |run| run.level)?
+            full_level(&self.runs, |run| run.entries.level)?
         };
         let purge = self.purge(now);
         let runs = &self.runs[places.clone()];
-        let keys = runs.iter().map(|run| run.keys).sum();
-        let bytes = runs.iter().map(|run| run.file.entries_end).sum();
+        let keys = runs.iter().map(|run| run.entries.keys()).sum();
         Some(Merge {
             disk: Arc::clone(&self.disk),
             range: self.range,
-            files: runs.iter().map(|run| Arc::clone(&run.file)).collect(),
-            timers: runs.iter().map(|run| run.timers.copy()).collect(),
-            expected: Expected { keys, bytes, memory: limits.index / 2 },
+            files: for_scan(runs),
+            timers: runs.iter().map(|run| run.timers.clone()).collect(),
+            expected: Expected { keys, memory: limits.index / 2 },
             level,
             purge: (places.start == 0).then_some(purge),
             garbage: (places.len() == self.runs.len()).then_some(self.garbage_bytes),
@@ -371,8 +371,8 @@ impl SpilledTables {
         if has_expired {
             self.forget_checkpoints();
         }
-        let after = run.as_ref().map_or(0, |run| run.file.entries_end);
-        let before: u64 = self.runs.splice(places, run).map(|run| run.file.entries_end).sum();
+        let after = run.as_ref().map_or(0, |run| run.entries.size_bytes());
+        let before: u64 = self.runs.splice(places, run).map(|run| run.entries.size_bytes()).sum();
         self.garbage_bytes = self.garbage_bytes.saturating_sub(garbage.unwrap_or(before.saturating_sub(after)));
         self.shrink(limits.index);
     }
@@ -400,7 +400,7 @@ impl SpilledTables {
         let frozen_items =
             |store| Some(FrozenItems { table: self.table_of_store(store)?, runs: self.items[store].files() });
         FrozenSpill {
-            runs: self.runs.iter().map(|run| Arc::clone(&run.file)).collect(),
+            runs: for_scan(&self.runs),
             tables: self.tables.clone(),
             items: (0..self.items.len()).filter_map(frozen_items).collect(),
             granularity: Granularity::Key,
@@ -418,12 +418,16 @@ impl SpilledTables {
     /// Returns the number of run reads that looking up these hashes would need.
     #[cfg(test)]
     pub(super) fn reads(&self, hashes: &[u64]) -> usize {
-        self.runs.iter().map(|run| hashes.iter().filter(|hash| run.filter.may_have(**hash)).count()).sum()
+        self.runs.iter().map(|run| hashes.iter().filter(|hash| run.may_have(**hash)).count()).sum()
     }
 
     /// Corrupts one byte of the oldest run.
     #[cfg(test)]
     pub(super) fn flip(&self, offset: u64) {
-        self.runs[0].file.file.flip(offset);
+        self.runs[0].entries.file.flip(offset);
     }
+}
+
+fn for_scan(runs: &[KeyRun]) -> Vec<SpillRun> {
+    runs.iter().map(|run| run.entries.for_scan()).collect()
 }

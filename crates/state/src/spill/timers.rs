@@ -3,17 +3,14 @@
 //! A timer may belong to an entry that a newer entry has replaced, so the entry itself determines whether the key is
 //! due. A merge drops such obsolete timers ([`LiveTimers`]).
 
-use std::ops::Range;
 use std::sync::Arc;
 
+use weir_sorted_runs::{Cursor, Direction, Filter, KeyHash, Merge};
 use weir_types::Result;
-use weir_types::key_range::KeyRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::blocks::Blocks;
-use super::filter::Filter;
-use super::run::RunFile;
-use crate::tables::varint::{Reader, put_signed};
+use super::disk::SpillDisk;
+use super::run::{Expected, SpillRunWriter, Stamp, spill_error};
 
 /// The size of the read-ahead buffer for timers. Every run has one.
 const AHEAD_BYTES: usize = 8 << 10;
@@ -31,9 +28,14 @@ pub struct Timer {
 }
 
 impl Timer {
-    pub(super) fn write(self, into: &mut Vec<u8>) {
-        put_signed(into, self.due_ms);
-        into.extend_from_slice(&self.hash.to_le_bytes());
+    /// Returns the timer as bytes that have its order.
+    fn key(self) -> [u8; 16] {
+        (u128::from((self.due_ms ^ i64::MIN).cast_unsigned()) << u64::BITS | u128::from(self.hash)).to_be_bytes()
+    }
+
+    fn from_key(key: &[u8]) -> Option<Self> {
+        let both = u128::from_be_bytes(*key.first_chunk()?);
+        Some(Self { due_ms: (both >> u64::BITS) as i64 ^ i64::MIN, hash: both as u64 })
     }
 }
 
@@ -49,65 +51,74 @@ pub(super) struct LiveTimers {
 impl LiveTimers {
     /// Creates an empty set for up to `timers` timers.
     pub(super) fn new(timers: usize, seed: u64) -> Self {
-        Self { filter: Filter::new(KeyRange::FULL, timers, FILTER_BYTES_MAX), seed }
+        Self { filter: Filter::with_capacity(timers, FILTER_BYTES_MAX), seed }
     }
 
     pub(super) fn insert(&mut self, timer: Timer) {
         self.filter.insert(self.fingerprint(timer));
     }
 
-    pub(super) fn may_contain(&self, timer: Timer) -> bool {
-        self.filter.may_have(self.fingerprint(timer))
+    /// Returns the timers of `all` that may be live, in ascending order and each once.
+    pub(super) fn among(self, all: Vec<Timers>) -> impl Iterator<Item = Result<Timer>> {
+        let mut merge =
+            Merge::of_cursors(all.into_iter().filter_map(|timers| timers.cursor).collect(), Direction::Forward);
+        let merged = std::iter::from_fn(move || {
+            let timer = Timer::from_key(merge.entry()?.1.key)?;
+            Some(merge.step_key().map(|()| timer).map_err(spill_error))
+        });
+        merged
+            .filter(move |timer| !timer.as_ref().is_ok_and(|timer| !self.filter.may_contain(self.fingerprint(*timer))))
     }
 
-    fn fingerprint(&self, timer: Timer) -> u64 {
-        let both = u128::from(timer.hash) << u64::BITS | u128::from(timer.due_ms.cast_unsigned());
-        xxh3_64_with_seed(&both.to_le_bytes(), self.seed)
+    fn fingerprint(&self, timer: Timer) -> KeyHash {
+        KeyHash(xxh3_64_with_seed(&timer.key(), self.seed))
     }
 }
 
-/// A cursor over the timers of a run that have not fired yet.
-#[derive(Debug)]
+/// The timers of a run that have not fired yet.
+#[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
-    /// The remaining timers of the current block, earliest last. Empty only if the run has no more timers.
-    next: Vec<Timer>,
-    blocks: Blocks,
+    /// `None` if there are none, so that their file is freed.
+    cursor: Option<Cursor>,
+    disk_bytes: u64,
 }
 
 impl Timers {
-    pub(super) fn open(file: &Arc<RunFile>, span: Range<u64>) -> Result<Self> {
-        let mut timers = Self { next: Vec::new(), blocks: Blocks::new(file, span, AHEAD_BYTES) };
-        timers.read()?;
-        Ok(timers)
+    /// Stores timers, which must be in ascending order.
+    pub(super) fn write(disk: &Arc<SpillDisk>, timers: impl Iterator<Item = Result<Timer>>) -> Result<Self> {
+        let mut timers = timers.peekable();
+        if timers.peek().is_none() {
+            return Ok(Self::default());
+        }
+        let mut writer = SpillRunWriter::new(disk, 0, Expected { keys: 0, memory: 0 })?;
+        for timer in timers {
+            let timer = timer?;
+            writer.push(Stamp::default(), |key| key.extend_from_slice(&timer.key()), |_| {})?;
+        }
+        let Some(run) = writer.finish(0, 0)? else { return Ok(Self::default()) };
+        let disk_bytes = run.size_bytes();
+        let mut cursor = Cursor::with_read_ahead(run.sorted, AHEAD_BYTES);
+        cursor.seek_rank(0).map_err(spill_error)?;
+        Ok(Self { cursor: Some(cursor), disk_bytes })
     }
 
-    /// Returns an independent cursor over the same timers.
-    pub(super) fn copy(&self) -> Self {
-        let (file, rest) = self.blocks.rest();
-        Self { next: self.next.clone(), blocks: Blocks::new(file, rest, AHEAD_BYTES) }
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.disk_bytes
     }
 
     pub(super) fn peek(&self) -> Option<Timer> {
-        self.next.last().copied()
+        Timer::from_key(self.cursor.as_ref()?.key()?)
     }
 
     /// Removes and returns the earliest timer if it is due at or before `until_ms`.
     pub(super) fn take_until(&mut self, until_ms: i64) -> Result<Option<Timer>> {
-        let timer = self.next.pop_if(|timer| timer.due_ms <= until_ms);
-        if self.next.is_empty() {
-            self.read()?;
+        let timer = self.peek().filter(|timer| timer.due_ms <= until_ms);
+        if let (Some(_), Some(cursor)) = (timer, &mut self.cursor) {
+            cursor.step(Direction::Forward).map_err(spill_error)?;
+            if cursor.key().is_none() {
+                *self = Self::default();
+            }
         }
         Ok(timer)
-    }
-
-    fn read(&mut self) -> Result<()> {
-        let Some(block) = self.blocks.next()? else { return Ok(()) };
-        let mut bytes = Reader(self.blocks.bytes(block));
-        while !bytes.0.is_empty() {
-            let (due_ms, hash) = bytes.signed().zip(bytes.word()).ok_or_else(|| self.blocks.damaged())?;
-            self.next.push(Timer { due_ms, hash });
-        }
-        self.next.reverse();
-        Ok(())
     }
 }

@@ -68,7 +68,7 @@ impl<'s> ItemEviction<'s> {
         let indexes = eager.iter().flat_map(|eager| eager.index.values());
         let entries: usize = indexes.map(|entries| entries.iter().count()).sum();
         let keys = rows + entries + loaded.len() + store.completed.len();
-        let expected = Expected { keys, bytes: 0, memory: limits.index };
+        let expected = Expected { keys, memory: limits.index };
         let output = Output { disk, stamp, expected, writer: None, largest_key_bytes: 0, bytes: 0 };
         let chunk_bytes = limits.load.saturating_mul(CHUNK_LOADS);
         Self { store, eager, output, chunk_bytes, rows: Records::default(), loaded, next_loaded: 0 }
@@ -215,7 +215,7 @@ impl ItemStore {
         if keys.is_empty() {
             return Ok(());
         }
-        let mut writer = ItemRunWriter::new(disk, Expected { keys: keys.len(), bytes: 0, memory: usize::MAX })?;
+        let mut writer = ItemRunWriter::new(disk, Expected { keys: keys.len(), memory: usize::MAX })?;
         for &(hash, bytes) in keys {
             let clearing = Record::clearing(hash, stamp);
             self.garbage_bytes += bytes + clearing.bytes();

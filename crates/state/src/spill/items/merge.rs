@@ -6,17 +6,17 @@ use std::sync::Arc;
 use weir_types::Result;
 
 use super::ItemStore;
-use super::run::{Change, ItemReader, ItemRun, ItemRunWriter};
+use super::run::{Change, ItemReader, ItemRunWriter};
 use crate::format::file::check_wanted;
 use crate::spill::disk::SpillDisk;
 use crate::spill::merge::{ASKED_EVERY, Purge, full_level};
-use crate::spill::run::{Expected, RunFile, Stamp};
+use crate::spill::run::{Expected, SpillRun, Stamp};
 
 /// A pending merge of consecutive runs of one item store. The runs remain readable meanwhile.
 #[derive(Debug)]
 pub struct ItemMerge {
     disk: Arc<SpillDisk>,
-    files: Vec<Arc<RunFile>>,
+    files: Vec<SpillRun>,
     expected: Expected,
     level: u32,
     purge: Purge,
@@ -33,7 +33,7 @@ pub struct MergedItems {
     /// Whether the merge dropped expired rows, which earlier checkpoints still contain.
     pub(in crate::spill) has_expired: bool,
     places: Range<usize>,
-    run: Option<ItemRun>,
+    run: Option<SpillRun>,
     /// The size of the obsolete records, if all runs are merged.
     garbage: Option<u64>,
 }
@@ -60,13 +60,12 @@ impl ItemStore {
     ) -> ItemMerge {
         let runs = &self.runs[places.clone()];
         let is_full = runs.len() == self.runs.len();
-        let keys = runs.iter().map(|run| run.items).sum();
-        let bytes = runs.iter().map(|run| run.file.entries_end).sum();
+        let keys = runs.iter().map(SpillRun::keys).sum();
         let lives_from = if self.spec.do_rows_expire { purge.lives_from } else { Stamp::default() };
         ItemMerge {
             disk: Arc::clone(disk),
-            files: runs.iter().map(|run| Arc::clone(&run.file)).collect(),
-            expected: Expected { keys, bytes, memory: index_bytes / 2 },
+            files: runs.iter().map(SpillRun::for_scan).collect(),
+            expected: Expected { keys, memory: index_bytes / 2 },
             level,
             purge: Purge { lives_from, ..purge },
             largest_key_bytes: runs.iter().map(|run| run.largest_key_bytes).max().filter(|_| !is_full),
@@ -82,8 +81,8 @@ impl ItemStore {
 
     /// Replaces the inputs of a merge with its result. Blocks while the file system frees the old runs.
     pub(in crate::spill) fn adopt(&mut self, MergedItems { places, run, garbage, .. }: MergedItems) {
-        let after = run.as_ref().map_or(0, |run| run.file.entries_end);
-        let before: u64 = self.runs.splice(places, run).map(|run| run.file.entries_end).sum();
+        let after = run.as_ref().map_or(0, SpillRun::size_bytes);
+        let before: u64 = self.runs.splice(places, run).map(|run| run.size_bytes()).sum();
         self.garbage_bytes = self.garbage_bytes.saturating_sub(garbage.unwrap_or(before.saturating_sub(after)));
     }
 }
@@ -101,7 +100,7 @@ impl ItemMerge {
         let mut last_hash = None;
         let mut key_bytes = 0;
         let mut largest_key_bytes = 0;
-        ItemReader::of_files(self.files.iter())?.read_through(u64::MAX, |record| {
+        ItemReader::new(self.files.iter(), 0)?.read_through(u64::MAX, |record| {
             if seen.is_multiple_of(ASKED_EVERY) {
                 check_wanted(wanted)?;
             }

@@ -2,7 +2,7 @@
 //!
 //! An *item* is the set of a key's rows that are equal in the table's lookup columns, such as one distinct value. When a
 //! key with many rows in an [`ItemTable`] is evicted, those rows go to the table's [`ItemStore`], and the key's entry in
-//! the [ordinary runs](super::run) has only their [`Outline`]. Loading that entry makes the key *partial*: the operator
+//! the [ordinary runs](super::key_run) has only their [`Outline`]. Loading that entry makes the key *partial*: the operator
 //! has the other tables of the key, and asks for items as it needs them. It can also ask for all remaining rows, which
 //! *completes* the key.
 //!
@@ -21,13 +21,11 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
-
 use hashbrown::{HashMap, HashSet};
 use weir_types::Result;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::run::{RunFile, Stamp};
+use super::run::{SpillRun, Stamp};
 use crate::tables::keys::KeyValue;
 pub(super) use eviction::ItemEviction;
 use index::LoadedIndex;
@@ -36,7 +34,7 @@ pub use merge::{ItemMerge, MergedItems};
 pub use outline::{Bounds, Outline};
 pub(super) use outline::{outlined_bytes, read_outlines};
 use records::Records;
-use run::ItemRun;
+use run::find_records;
 pub(super) use run::{Address, Change, ItemReader, Record};
 
 /// The number of rows from which a key is spilled by item. A smaller key is loaded faster as a whole.
@@ -102,7 +100,7 @@ pub struct EagerRows {
 pub struct ItemStore {
     spec: ItemTable,
     /// The runs, oldest first.
-    runs: Vec<ItemRun>,
+    runs: Vec<SpillRun>,
     partial: HashMap<u64, PartialKey>,
     /// The outlines that the keys had when they were completed.
     completed: HashMap<u64, Outline>,
@@ -182,7 +180,8 @@ impl ItemStore {
     pub fn may_lack(&self, hash: u64, item: Item) -> bool {
         let address = Address { hash, item };
         // Probe all filters without short-circuiting, so that their cache misses overlap.
-        self.runs.iter().fold(false, |any, run| any | run.may_have(address)) && !self.loaded.contains(&address)
+        let hash = address.filter_hash();
+        self.runs.iter().fold(false, |any, run| any | run.sorted.may_contain(hash)) && !self.loaded.contains(&address)
     }
 
     /// Returns the index entries of an item of a partial key, if the item has been loaded.
@@ -259,11 +258,9 @@ impl ItemStore {
     /// Reads all versions of the records at the ascending `addresses`, newest first. Stops when they exceed `bytes_max`.
     fn find(&self, addresses: &[Address], bytes_max: usize, read_bytes: &mut u64) -> Result<Records> {
         let mut found = Records::default();
-        let mut probable = Vec::new();
         for run in self.runs.iter().rev() {
-            probable.clear();
-            probable.extend(addresses.iter().copied().filter(|address| run.may_have(*address)));
-            *read_bytes += run.find(&probable, &mut |record| {
+            let probable = addresses.iter().copied().filter(|address| run.sorted.may_contain(address.filter_hash()));
+            *read_bytes += find_records(run, probable, &mut |record| {
                 found.push(record);
                 found.bytes() <= bytes_max
             })?;
@@ -279,8 +276,7 @@ impl ItemStore {
         let Some(PartialKey { outline, .. }) = self.partial.remove(&hash) else { return Ok(None) };
         let since = outline.since.max(self.lives_from);
         self.completed.insert(hash, outline);
-        let runs = self.runs.iter().filter(|run| run.file.newest >= since);
-        let reader = ItemReader::new(runs.filter_map(|run| run.span_of_key(hash)))?;
+        let reader = ItemReader::new(self.runs.iter().filter(|run| run.newest >= since), hash)?;
         Ok(Some(RemainingRows { hash, since, reader }))
     }
 
@@ -302,12 +298,12 @@ impl ItemStore {
         self.runs.len()
     }
 
-    pub(super) fn files(&self) -> Vec<Arc<RunFile>> {
-        self.runs.iter().map(|run| Arc::clone(&run.file)).collect()
+    pub(super) fn files(&self) -> Vec<SpillRun> {
+        self.runs.iter().map(SpillRun::for_scan).collect()
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
-        self.runs.iter().map(|run| run.file.entries_end).sum()
+        self.runs.iter().map(SpillRun::size_bytes).sum()
     }
 
     pub(super) fn garbage_bytes(&self) -> u64 {
@@ -320,7 +316,7 @@ impl ItemStore {
 
     /// Returns the memory of the filters and indexes.
     pub(super) fn index_bytes(&self) -> usize {
-        self.runs.iter().map(ItemRun::memory).sum()
+        self.runs.iter().map(|run| run.sorted.memory_bytes()).sum()
     }
 
     /// Returns the memory that an eviction frees.
@@ -329,13 +325,9 @@ impl ItemStore {
         keys + self.loaded.allocation_size() + self.loaded_records.memory() + self.loaded_index.memory()
     }
 
-    /// Shrinks the largest filters and indexes until all of them fit in `bytes_max`.
+    /// Shrinks the filters and indexes until all of them fit in `bytes_max`.
     pub(super) fn shrink(&mut self, bytes_max: usize) {
-        while self.index_bytes() > bytes_max {
-            if !self.runs.iter_mut().max_by_key(|run| run.memory()).is_some_and(ItemRun::save_memory) {
-                return;
-            }
-        }
+        weir_sorted_runs::shrink(self.runs.iter_mut().map(|run| &mut run.sorted), bytes_max);
     }
 }
 

@@ -1,29 +1,26 @@
-//! The file format of a run of items: one record per row, in the order of key hash, item and identity.
+//! The runs of items: one record per row, in the order of key hash, item and identity.
 //!
 //! ```text
-//! record  hash: 8 bytes, item: 8 bytes, stamp · 8 + is first · 4 + kind, length, identity, length, values
+//! key     hash: 8 bytes, item: 8 bytes, identity
+//! value   stamp · 8 + is first · 4 + kind, values
 //! ```
 //!
 //! The identity has the columns that identify a row in snapshots, so that a deleted row can get a tombstone there.
 
 use std::cmp::Ordering;
-use std::ops::Range;
 use std::sync::Arc;
 
+use weir_sorted_runs::{Entry, KeyHash, Merge};
 use weir_types::Result;
-use weir_types::key_range::KeyRange;
 
 use super::Item;
-use crate::spill::blocks::{BlockWriter, Blocks, TRANSFER_BYTES, spans};
 use crate::spill::disk::SpillDisk;
-use crate::spill::filter::Filter;
-use crate::spill::run::{Expected, RunFile, Stamp};
+use crate::spill::run::{Expected, SpillRun, SpillRunWriter, Stamp, malformed, merge_from, spill_error};
 use crate::tables::varint::{Reader, put};
 
-/// The size at which a block is closed.
-const BLOCK_BYTES: usize = 1024;
+const ADDRESS_BYTES: usize = 16;
 /// The approximate size of a record without its identity and its values.
-const RECORD_BYTES: usize = 22;
+const RECORD_BYTES: usize = 23;
 /// The multiplier that mixes the bits of an item.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -36,15 +33,20 @@ pub(in crate::spill) struct Address {
 
 impl Address {
     #[inline]
-    fn filter_hash(self) -> u64 {
+    pub(super) fn filter_hash(self) -> KeyHash {
         // The eager item and the item of a table without lookup columns differ in one bit.
-        self.hash.rotate_left(32) ^ self.item.0.wrapping_mul(MIX)
+        KeyHash(self.hash.rotate_left(32) ^ self.item.0.wrapping_mul(MIX))
     }
 
-    /// Returns the least address that follows this one. There must be one.
-    fn successor(self) -> Self {
-        let (item, has_wrapped) = self.item.0.overflowing_add(1);
-        Self { hash: self.hash + u64::from(has_wrapped), item: Item(item) }
+    #[inline]
+    fn to_bytes(self) -> [u8; ADDRESS_BYTES] {
+        (u128::from(self.hash) << u64::BITS | u128::from(self.item.0)).to_be_bytes()
+    }
+
+    #[inline]
+    fn from_bytes(bytes: [u8; ADDRESS_BYTES]) -> Self {
+        let both = u128::from_be_bytes(bytes);
+        Self { hash: (both >> u64::BITS) as u64, item: Item(both as u64) }
     }
 }
 
@@ -82,11 +84,12 @@ impl<'a> Record<'a> {
     }
 
     #[inline]
-    fn read(bytes: &mut Reader<'a>) -> Option<Self> {
-        let address = Address { hash: bytes.word()?, item: Item(bytes.word()?) };
-        let flags = bytes.number()?;
-        let identity = bytes.counted()?;
-        let values = bytes.counted()?;
+    fn decode(stored: Entry<'a>) -> Option<Self> {
+        let (address, identity) = stored.key.split_first_chunk()?;
+        let address = Address::from_bytes(*address);
+        let mut value = Reader(stored.value);
+        let flags = value.number()?;
+        let values = value.0;
         let change = match flags & 3 {
             0 => Change::Row(values),
             1 => Change::Delete,
@@ -96,20 +99,20 @@ impl<'a> Record<'a> {
         Some(Self { address, stamp: Stamp(flags >> 3), identity, change, is_first: flags & 4 != 0 })
     }
 
-    fn write(&self, into: &mut Vec<u8>) {
+    fn encode_key(&self, key: &mut Vec<u8>) {
+        key.extend_from_slice(&self.address.to_bytes());
+        key.extend_from_slice(self.identity);
+    }
+
+    fn encode_value(&self, value: &mut Vec<u8>) {
         let kind = match self.change {
             Change::Row(_) => 0,
             Change::Delete => 1,
             Change::Clear => 2,
             Change::Entry(_) => 3,
         };
-        into.extend_from_slice(&self.address.hash.to_le_bytes());
-        into.extend_from_slice(&self.address.item.0.to_le_bytes());
-        put(into, self.stamp.0 << 3 | u64::from(self.is_first) << 2 | kind);
-        for bytes in [self.identity, self.values()] {
-            put(into, bytes.len() as u64);
-            into.extend_from_slice(bytes);
-        }
+        put(value, self.stamp.0 << 3 | u64::from(self.is_first) << 2 | kind);
+        value.extend_from_slice(self.values());
     }
 
     /// Returns the encoded columns after the identity, or the value of an index entry. Other records have neither.
@@ -129,204 +132,57 @@ impl<'a> Record<'a> {
     }
 }
 
-/// A run of items with its Bloom filter and index.
-#[derive(Debug)]
-pub(super) struct ItemRun {
-    pub(super) file: Arc<RunFile>,
-    filter: Filter,
-    /// A sparse index of the blocks that start with the first record of an item. Each has the least address after the previous
-    /// block, so that the lookup of an absent item does not read through its predecessor.
-    index: Vec<(Address, u64)>,
-    pub(super) items: usize,
-    /// The size of the largest key that has records in this run, including its records in other runs.
-    pub(super) largest_key_bytes: u64,
-    /// The stamp of the oldest row.
-    pub(super) oldest: Option<Stamp>,
-    /// The merge level, which is never higher than that of an older run.
-    pub(super) level: u32,
-}
-
-impl ItemRun {
-    #[inline]
-    pub(super) fn may_have(&self, address: Address) -> bool {
-        self.filter.may_have(address.filter_hash())
-    }
-
-    /// Calls `show` for the records at the ascending `addresses` until it returns false. Returns the number of bytes
-    /// read.
-    pub(super) fn find(&self, addresses: &[Address], show: &mut dyn FnMut(Record<'_>) -> bool) -> Result<u64> {
-        let mut blocks = Blocks::new(&self.file, 0..0, TRANSFER_BYTES);
-        blocks.read_spans(spans(&self.index, self.file.entries_end, addresses), |blocks, mut wanted| {
-            while let Some(block) = blocks.next()? {
-                let mut bytes = Reader(blocks.bytes(block));
-                while !bytes.0.is_empty() {
-                    let record = Record::read(&mut bytes).ok_or_else(|| blocks.damaged())?;
-                    wanted = &wanted[wanted.iter().take_while(|address| **address < record.address).count()..];
-                    match wanted.first() {
-                        None => return Ok(true),
-                        Some(address) if *address == record.address && !show(record) => return Ok(false),
-                        Some(_) => {}
-                    }
-                }
-            }
-            Ok(true)
-        })
-    }
-
-    /// Returns the part of the file that can contain records of a key.
-    pub(super) fn span_of_key(&self, hash: u64) -> Option<(&Arc<RunFile>, Range<u64>)> {
-        let first = self.index.partition_point(|(first, _)| *first <= Address { hash, item: Item::EAGER });
-        let end = self.index.partition_point(|(first, _)| first.hash <= hash);
-        let offset = |block: usize| self.index.get(block).map_or(self.file.entries_end, |(_, offset)| *offset);
-        (end > 0).then(|| (&self.file, offset(first.saturating_sub(1))..offset(end)))
-    }
-
-    /// Returns the memory of the filter and the index, in bytes.
-    pub(super) fn memory(&self) -> usize {
-        self.filter.bytes() + size_of_val(self.index.as_slice())
-    }
-
-    /// Halves the filter or the index, and returns whether that was possible. A missing filter costs a read for every
-    /// new item, so the index is thinned first.
-    pub(super) fn save_memory(&mut self) -> bool {
-        if self.index.len() > 1 && 2 * size_of_val(self.index.as_slice()) >= self.filter.bytes() {
-            self.index = self.index.iter().copied().step_by(2).collect();
-            return true;
-        }
-        let has_filter = self.filter.bytes() > 0;
-        if has_filter {
-            self.filter.halve(self.items);
-        }
-        has_filter
-    }
+/// Calls `show` for the records of `run` at the ascending `addresses` until it returns false. Returns the number of bytes read.
+pub(super) fn find_records(
+    run: &SpillRun,
+    addresses: impl Iterator<Item = Address>,
+    show: &mut dyn FnMut(Record<'_>) -> bool,
+) -> Result<u64> {
+    run.find(&Vec::from_iter(addresses.map(Address::to_bytes)), |stored| Record::decode(stored).map(&mut *show))
 }
 
 /// Writes records, which must be in order.
 pub(super) struct ItemRunWriter {
-    blocks: BlockWriter,
-    filter: Filter,
-    index: Vec<(Address, u64)>,
-    /// The minimum distance between indexed blocks, in bytes.
-    stride: u64,
+    run: SpillRunWriter,
     last: Option<Address>,
-    items: usize,
-    oldest: Option<Stamp>,
-    newest: Stamp,
 }
 
 impl ItemRunWriter {
     pub(super) fn new(disk: &Arc<SpillDisk>, expected: Expected) -> Result<Self> {
-        Ok(Self {
-            blocks: BlockWriter::new(disk, BLOCK_BYTES)?,
-            filter: Filter::new(KeyRange::FULL, expected.keys, expected.memory),
-            index: Vec::new(),
-            stride: expected.bytes / (expected.memory / size_of::<(Address, u64)>()).max(1) as u64,
-            last: None,
-            items: 0,
-            oldest: None,
-            newest: Stamp::default(),
-        })
+        Ok(Self { run: SpillRunWriter::new(disk, ADDRESS_BYTES, expected)?, last: None })
     }
 
     pub(super) fn push(&mut self, record: Record<'_>) -> Result<()> {
-        let previous = self.last.replace(record.address);
-        if previous != Some(record.address) {
-            self.filter.insert(record.address.filter_hash());
-            self.items += 1;
-            // The first block of a large item must be indexed, or a lookup of its neighbours would read through it.
-            if self
-                .index
-                .last()
-                .is_some_and(|(_, last)| self.blocks.offset() - last > 2 * BLOCK_BYTES as u64 + self.stride)
-            {
-                self.blocks.end_block()?;
-            }
-            let offset = self.blocks.offset();
-            if !self.blocks.is_in_block() && self.index.last().is_none_or(|(_, last)| offset - last >= self.stride) {
-                self.index.push((previous.map_or(record.address, Address::successor), offset));
-            }
+        if self.last.replace(record.address) != Some(record.address) {
+            self.run.add_to_filter(record.address.filter_hash());
         }
-        self.newest = self.newest.max(record.stamp);
         if matches!(record.change, Change::Row(_)) {
-            self.oldest = Some(self.oldest.map_or(record.stamp, |oldest| oldest.min(record.stamp)));
+            self.run.add_expiring(record.stamp);
         }
-        self.blocks.add(|block| record.write(block))
+        self.run.push(record.stamp, |key| record.encode_key(key), |value| record.encode_value(value))
     }
 
-    /// Returns the run, or `None` if it has no records.
-    pub(super) fn finish(self, level: u32, largest_key_bytes: u64) -> Result<Option<ItemRun>> {
-        let Self { blocks, mut filter, mut index, items, oldest, newest, .. } = self;
-        if items == 0 {
-            return Ok(None);
-        }
-        let file = blocks.finish()?;
-        filter.fit(items);
-        index.shrink_to_fit();
-        let file = Arc::new(RunFile { entries_end: file.len(), file, newest });
-        Ok(Some(ItemRun { file, filter, index, items, largest_key_bytes, oldest, level }))
-    }
-}
-
-/// A position in a run.
-#[derive(Debug)]
-struct Cursor {
-    blocks: Blocks,
-    /// The part of the current block that starts with the current record.
-    rest: Range<usize>,
-    /// The address and the encoded length of the current record.
-    address: Address,
-    length: usize,
-}
-
-impl Cursor {
-    #[inline]
-    fn record(&self) -> Result<Record<'_>> {
-        Record::read(&mut Reader(self.blocks.bytes(self.rest.clone()))).ok_or_else(|| self.blocks.damaged())
-    }
-
-    /// Moves to the next record, and returns whether there is one.
-    #[inline]
-    fn advance(&mut self) -> Result<bool> {
-        self.rest.start += self.length;
-        if self.rest.is_empty() {
-            let Some(block) = self.blocks.next()? else { return Ok(false) };
-            self.rest = block;
-        }
-        let mut bytes = Reader(self.blocks.bytes(self.rest.clone()));
-        self.address = Record::read(&mut bytes).ok_or_else(|| self.blocks.damaged())?.address;
-        self.length = self.rest.len() - bytes.0.len();
-        Ok(true)
+    /// Returns the run, or `None` if it has no records. The size of the largest key includes its records in other runs.
+    pub(super) fn finish(self, level: u32, largest_key_bytes: u64) -> Result<Option<SpillRun>> {
+        self.run.finish(level, largest_key_bytes)
     }
 }
 
 /// Reads several runs as one sequence, without the records that a newer one replaces or clears.
 #[derive(Debug)]
 pub(in crate::spill) struct ItemReader {
-    /// The runs that have records left, oldest first.
-    cursors: Vec<Cursor>,
+    merge: Merge,
     /// The last key that was cleared, and the stamp of that.
     cleared: Option<(u64, Stamp)>,
-    /// The indexes of the cursors that are at the next row.
-    next: Vec<usize>,
 }
 
 impl ItemReader {
-    /// Opens parts of runs, which must be oldest first. Blocks.
-    pub(super) fn new<'a>(parts: impl Iterator<Item = (&'a Arc<RunFile>, Range<u64>)>) -> Result<Self> {
-        let mut cursors = Vec::new();
-        for (file, span) in parts {
-            let address = Address { hash: 0, item: Item::EAGER };
-            let mut cursor = Cursor { blocks: Blocks::new(file, span, TRANSFER_BYTES), rest: 0..0, address, length: 0 };
-            if cursor.advance()? {
-                cursors.push(cursor);
-            }
-        }
-        Ok(Self { cursors, cleared: None, next: Vec::new() })
-    }
-
-    /// Opens whole runs, which must be oldest first. Blocks.
-    pub(in crate::spill) fn of_files<'a>(files: impl Iterator<Item = &'a Arc<RunFile>>) -> Result<Self> {
-        Self::new(files.map(|file| (file, 0..file.entries_end)))
+    /// Opens runs, which must be oldest first, at the first record of `first_hash` or a greater hash. Blocks.
+    pub(in crate::spill) fn new<'a>(
+        runs: impl DoubleEndedIterator<Item = &'a SpillRun>,
+        first_hash: u64,
+    ) -> Result<Self> {
+        Ok(Self { merge: merge_from(runs, &first_hash.to_be_bytes())?, cleared: None })
     }
 
     /// Calls `show` with the next records up to the last one of `last_hash`. Returns true if `show` has stopped the
@@ -336,10 +192,13 @@ impl ItemReader {
         last_hash: u64,
         mut show: impl FnMut(Record<'_>) -> Result<bool>,
     ) -> Result<bool> {
-        while let Some(newest) = self.find_next(last_hash)? {
-            let mut record = self.cursors[newest].record()?;
-            if let [oldest, _, ..] = self.next[..] {
-                record.is_first = self.cursors[oldest].record()?.is_first;
+        while let Some((_, newest)) = self.merge.entry() {
+            let mut record = Record::decode(newest).ok_or_else(malformed)?;
+            if record.address.hash > last_hash {
+                break;
+            }
+            if let Some(oldest) = self.merge.last_duplicate() {
+                record.is_first = Record::decode(oldest).ok_or_else(malformed)?.is_first;
             }
             if record.change == Change::Clear {
                 self.cleared = Some((record.address.hash, record.stamp));
@@ -347,35 +206,11 @@ impl ItemReader {
             let is_cleared =
                 self.cleared.is_some_and(|(hash, stamp)| hash == record.address.hash && record.stamp < stamp);
             let continues = is_cleared || show(record)?;
-            while let Some(cursor) = self.next.pop() {
-                if !self.cursors[cursor].advance()? {
-                    self.cursors.remove(cursor);
-                }
-            }
+            self.merge.step_key().map_err(spill_error)?;
             if !continues {
                 return Ok(true);
             }
         }
         Ok(false)
-    }
-
-    /// Collects the cursors that are at the next row in `self.next`, and returns the newest of them.
-    #[inline]
-    fn find_next(&mut self, last_hash: u64) -> Result<Option<usize>> {
-        self.next.clear();
-        for (index, cursor) in self.cursors.iter().enumerate().filter(|(_, cursor)| cursor.address.hash <= last_hash) {
-            let order = match self.next.first().map(|first| &self.cursors[*first]) {
-                None => Ordering::Less,
-                Some(first) if first.address == cursor.address => cursor.record()?.cmp_position(&first.record()?),
-                Some(first) => cursor.address.cmp(&first.address),
-            };
-            if order == Ordering::Less {
-                self.next.clear();
-            }
-            if order != Ordering::Greater {
-                self.next.push(index);
-            }
-        }
-        Ok(self.next.last().copied())
     }
 }

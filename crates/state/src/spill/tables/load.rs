@@ -6,15 +6,17 @@ use std::ops::Range;
 
 use arrow::array::RecordBatch;
 use hashbrown::HashSet;
+use weir_sorted_runs::{Cursor, Direction};
 use weir_types::{Code, Error, Result};
 
-use super::{Limits, SpilledTables};
+use super::{Limits, SpilledTables, for_scan};
 use crate::snapshot::horizon::Horizon;
 use crate::snapshot::restore::RestoredRows;
 use crate::spill::items::outlined_bytes;
+use crate::spill::key_run::{ENTRY_BYTES, Entry};
 use crate::spill::merge::visit;
 use crate::spill::rows::{Decoder, Table, restore_order};
-use crate::spill::run::{ENTRY_BYTES, Entry, Scan};
+use crate::spill::run::{SpillRun, malformed, spill_error};
 use crate::spill::timers::Timer;
 
 /// The maximum number of keys in one lookup.
@@ -88,7 +90,7 @@ enum Lookup {
 pub(super) struct KeyReader {
     hash: u64,
     /// The runs that may have further entries, the newest last.
-    scans: Vec<Scan>,
+    cursors: Vec<Cursor>,
     /// Whether older runs add to the entries of a newer one that does not replace them.
     spans_runs: bool,
     extent: Extent,
@@ -99,22 +101,22 @@ pub(super) struct KeyReader {
 impl KeyReader {
     /// Adds the next entries to `found` until it has `bytes_max` bytes. Returns whether more follow.
     fn read(&mut self, found: &mut LoadedEntries, bytes_max: usize) -> Result<bool> {
-        while let Some(scan) = self.scans.last_mut() {
-            let Some(hash) = scan.peek()?.filter(|hash| *hash <= self.hash) else {
-                self.scans.pop();
+        while let Some(cursor) = self.cursors.last_mut() {
+            let Some(stored) = cursor.entry().filter(|stored| stored.key == self.hash.to_be_bytes()) else {
+                self.cursors.pop();
                 continue;
             };
-            if hash == self.hash && found.rows.len() >= bytes_max {
+            if found.rows.len() >= bytes_max {
                 return Ok(true);
             }
-            let entry = scan.take()?;
-            if hash == self.hash {
-                found.add(entry);
-                self.bytes += entry.rows.len();
-                if entry.replaces || !self.spans_runs {
-                    let older = self.scans.len() - 1;
-                    self.scans.drain(..older);
-                }
+            let entry = Entry::decode(stored).ok_or_else(malformed)?;
+            found.add(entry);
+            self.bytes += entry.rows.len();
+            let hides_older_runs = entry.replaces || !self.spans_runs;
+            cursor.step(Direction::Forward).map_err(spill_error)?;
+            if hides_older_runs {
+                let older = self.cursors.len() - 1;
+                self.cursors.drain(..older);
             }
         }
         Ok(false)
@@ -130,7 +132,7 @@ impl SpilledTables {
             return false;
         }
         // Probe all filters without short-circuiting, so that their cache misses overlap.
-        let may_be_there = self.runs.iter().fold(false, |any, run| any | run.filter.may_have(hash));
+        let may_be_there = self.runs.iter().fold(false, |any, run| any | run.may_have(hash));
         if !may_be_there {
             self.resident.insert(hash);
         }
@@ -191,9 +193,9 @@ impl SpilledTables {
 
     fn load_large(&mut self, hash: u64, extent: Extent, limits: Limits, loaded: Loaded) -> Result<Loaded> {
         self.make_resident(hash);
-        let runs = self.runs.iter().filter(|run| run.filter.may_have(hash));
-        let scans = runs.filter_map(|run| run.scan_around(hash)).collect();
-        self.load_part(KeyReader { hash, scans, spans_runs: self.spans_runs(hash), extent, bytes: 0 }, limits, loaded)
+        let runs = self.runs.iter().filter(|run| run.may_have(hash));
+        let cursors = runs.map(|run| run.entries.seek(&hash.to_be_bytes())).collect::<Result<_>>()?;
+        self.load_part(KeyReader { hash, cursors, spans_runs: self.spans_runs(hash), extent, bytes: 0 }, limits, loaded)
     }
 
     fn load_part(&mut self, mut reader: KeyReader, limits: Limits, mut loaded: Loaded) -> Result<Loaded> {
@@ -272,7 +274,7 @@ impl SpilledTables {
     fn has_due_entry(&self, hash: u64, until_ms: i64) -> Result<bool> {
         let mut is_due = false;
         let mut is_last = false;
-        for run in self.runs.iter().rev().filter(|run| run.filter.may_have(hash)) {
+        for run in self.runs.iter().rev() {
             run.find(&[hash], &mut |entry| {
                 is_due = entry.due_ms.is_some_and(|due_ms| due_ms <= until_ms);
                 is_last = entry.replaces;
@@ -290,14 +292,14 @@ impl SpilledTables {
     /// # Errors
     /// `IO`.
     pub fn load_all(&mut self) -> Result<Loaded> {
-        let files: Vec<_> = self.runs.iter().map(|run| std::sync::Arc::clone(&run.file)).collect();
+        let files = for_scan(&self.runs);
         let mut found = LoadedEntries::default();
         visit(&files, &|| true, |entry| {
             found.add(entry);
             Ok(())
         })?;
         let limits = Limits { index: usize::MAX, load: usize::MAX, key: usize::MAX };
-        let read_bytes = files.iter().map(|file| file.entries_end).sum();
+        let read_bytes = files.iter().map(SpillRun::size_bytes).sum();
         let loaded = self.take(&found, Extent::AllRows, limits, Loaded { read_bytes, ..Loaded::default() });
         self.clear();
         loaded
@@ -327,12 +329,9 @@ impl SpilledTables {
     fn find(&self, hashes: &[u64], extent: Extent, bytes_max: usize, read_bytes: &mut u64) -> Result<LoadedEntries> {
         let mut found = LoadedEntries::default();
         let mut open = hashes.to_vec();
-        let mut asked = Vec::new();
         let mut closed = Vec::new();
         for run in self.runs.iter().rev() {
-            asked.clear();
-            asked.extend(open.iter().copied().filter(|hash| run.filter.may_have(*hash)));
-            *read_bytes += run.find(&asked, &mut |entry| {
+            *read_bytes += run.find(&open, &mut |entry| {
                 if entry.replaces || !self.spans_runs(entry.hash) {
                     closed.push(entry.hash);
                 }
