@@ -41,10 +41,14 @@ use crate::tables::{checks, duplicates, extents, identities, output, sources};
 /// The default lifetime of the savepoint that an update takes.
 const SAVEPOINT_LIFETIME_MS: u64 = 60 * 60 * 1000;
 
+/// The number of times that the planning of an update is repeated for a job that has discovered further splits.
+const REPLANS_MAX: usize = 3;
+
 const FROM_NOW_HINT: &str = "The job is unchanged. Add --from-now to keep all compatible state and apply the edit to new \
     rows only; --plan then shows which state is rebuilt and which results are partial. Or run the script as a new job with new sinks.";
 
 /// A request for an update, with the leader's knowledge of the job.
+#[derive(Clone)]
 pub(crate) struct UpdateOrder {
     pub(crate) id: RequestId,
     pub(crate) request: pb::UpdateJobRequest,
@@ -177,7 +181,24 @@ impl Planner {
     }
 
     /// Plans an update, and returns it with the warnings for the user.
-    pub(crate) async fn plan_update(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
+    ///
+    /// A plan has a position for each split of the job, and cannot begin if the job has discovered another split since then.
+    /// The planning is repeated in that case.
+    pub(crate) async fn plan_update(&self, mut order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
+        let replans = if order.request.plan_only { 0 } else { REPLANS_MAX };
+        for _ in 0..replans {
+            let planned = Box::pin(self.plan_once(order.clone())).await?;
+            let has_other_splits =
+                |job: &&JobRecord| job.sources != order.job.sources && job.next_update().ok() == Some(order.number);
+            match self.node.read(|machine| machine.0.jobs.get(&order.job.id).filter(has_other_splits).cloned()) {
+                Some(job) => order.job = job,
+                None => return Ok(planned),
+            }
+        }
+        Box::pin(self.plan_once(order)).await
+    }
+
+    async fn plan_once(&self, order: UpdateOrder) -> Result<(NewUpdate, Vec<String>)> {
         let UpdateOrder { request, job, scope, .. } = &order;
         if !request.plan_only && !request.earlier_scripts.is_empty() {
             return Err(Error::invalid("only a plan can assume earlier scripts"));

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
 use weir_integration_tests::cluster::Cluster;
 use weir_integration_tests::jobs::job_in_state;
 use weir_integration_tests::kafka::Topics;
+use weir_integration_tests::proxy::Proxy;
 use weir_kafka_client::{NewRecord, Producer, TopicPartition};
 use weir_proto::pb::client::v1::JobState;
 
@@ -150,6 +152,44 @@ async fn discovered_partitions_and_topics_are_read_once_from_the_start() {
     drain(&cluster, &job).await;
     assert_eq!(sorted(topics.read("out").await), sorted(rows));
     topics.nothing_undecided().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_includes_a_topic_that_is_discovered_while_it_is_being_planned() {
+    let Some(topics) = Topics::start(&[("in-a", 1), ("out", 1)]).await else { return };
+    let script = |sink_brokers: &str| {
+        format!(
+            "CREATE TABLE ins (id BIGINT, `topic` STRING METADATA VIRTUAL)
+             WITH ({}, 'topic-pattern' = 'in-.', 'scan.startup.mode' = 'earliest-offset',
+                 'scan.topic-partition-discovery.interval' = '100 ms', 'format' = 'json');
+             CREATE TABLE outs (id BIGINT, place STRING) WITH ('connector' = 'kafka', 'topic' = 'out', 'format' = 'json',
+                 'properties.bootstrap.servers' = '{sink_brokers}', 'sink.delivery-guarantee' = 'exactly-once');
+             INSERT INTO outs SELECT id, `topic` || '-0' FROM ins;",
+            topics.connector()
+        )
+    };
+    let mut rows = numbered(&topics, "in-a", 0, 0).await;
+    let cluster = Cluster::start(1, 2);
+    let job = submit(&cluster, &script(&topics.brokers), &[]);
+    has_read(&cluster, &job, ROWS).await;
+
+    // The planning waits for the sink's new address, which responds only after the discovery.
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let file = cluster.write("new.sql", &script(&listener.local_addr().expect("an address").to_string()));
+    let mut update = cluster.weir_in_background(&["update", &job, &file]);
+    let (mut planner, _) = listener.accept().await.expect("a connection");
+    topics.create("in-b", 1).await;
+    rows.extend(numbered(&topics, "in-b", 0, 1).await);
+    has_read(&cluster, &job, 2 * ROWS).await;
+    let _proxy = Proxy::between(listener, topics.brokers.clone());
+    let mut broker = TcpStream::connect(&topics.brokers).await.expect("the broker");
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut planner, &mut broker).await });
+    assert!(update.wait().expect("an exit status").success());
+
+    rows.extend(numbered(&topics, "in-b", 0, 2).await);
+    covering(&cluster, &job, rows.len()).await;
+    drain(&cluster, &job).await;
+    assert_eq!(sorted(topics.read("out").await), sorted(rows));
 }
 
 #[tokio::test(flavor = "multi_thread")]
