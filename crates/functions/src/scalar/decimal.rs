@@ -1,16 +1,19 @@
 //! Decimal arithmetic for the cases where Arrow differs from Flink: division, modulo, and results that lose digits.
 //! Results are rounded half up, and a result that overflows its type is NULL.
 
+mod digits;
+
 use std::fmt::Write;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, PrimitiveArray};
+use arrow::array::Decimal128Builder;
 use arrow::datatypes::{DataType, Decimal128Type, i256};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
 use crate::definition::{Arguments, Definition, Fails, Nulls, Param, Returns, Signature};
 use crate::types::{Arithmetic, decimal_result};
+use digits::Digits;
 
 macro_rules! decimal_function {
     ($name:literal, $operator:expr) => {
@@ -40,23 +43,20 @@ pub(super) const FUNCTIONS: &[Definition] = &[
 ];
 
 /// Returns whether the unscaled value `digits` fits in `precision`.
+#[inline]
 pub(crate) fn fits(digits: i128, precision: u8) -> bool {
-    digits.unsigned_abs() < 10_u128.pow(u32::from(precision))
+    i128::power_of_ten(precision.into()).is_none_or(|limit| digits.unsigned_abs() < limit.unsigned_abs())
 }
 
 /// Converts an unscaled value to another scale, rounding half up. Returns `None` if it overflows 128 bits.
+#[inline]
 pub(crate) fn rescale(digits: i128, from: i8, to: i8) -> Option<i128> {
     let difference = i32::from(to) - i32::from(from);
-    let factor = 10_i128.checked_pow(difference.unsigned_abs());
     if difference >= 0 {
-        return digits.checked_mul(factor?);
+        return digits.scale_up(difference.unsigned_abs());
     }
-    // All digits are dropped, so the value rounds to zero.
-    let Some(factor) = factor else { return Some(0) };
-    let quotient = digits / factor;
-    let remainder = digits % factor;
-    let up = remainder.unsigned_abs() >= factor.unsigned_abs().div_ceil(2);
-    Some(if up { quotient + digits.signum() } else { quotient })
+    // Without such a power all digits are dropped, so the value rounds to zero.
+    i128::power_of_ten(difference.unsigned_abs()).map_or(Some(0), |divisor| digits.divide(divisor))
 }
 
 /// Parses a string into an unscaled DECIMAL value, rounding half up. Returns `None` if it is not a number or exceeds
@@ -123,21 +123,52 @@ pub(crate) fn to_f64(digits: i128, scale: i8) -> f64 {
     text.parse().unwrap_or(f64::NAN)
 }
 
-fn power(exponent: i32) -> Option<i256> {
-    i256::from_i128(10).checked_pow(u32::try_from(exponent).ok()?)
+/// An operation on unscaled values, whose scales have been turned into powers of ten.
+#[derive(Clone, Copy, Debug)]
+struct Operation {
+    operator: Arithmetic,
+    /// The exponents of the factors by which the two operands are multiplied first.
+    exponents: [u32; 2],
+    /// The number of digits that the exact result must gain. It is rounded if this is negative.
+    shift: i32,
 }
 
-/// Returns the quotient, rounded half up.
-fn divide(left: i256, right: i256) -> Option<i256> {
-    let quotient = left.checked_div(right)?;
-    let remainder = left.checked_rem(right)?;
-    let twice = remainder.checked_abs()?.checked_mul(i256::from_i128(2))?;
-    if twice < right.checked_abs()? {
-        return Some(quotient);
+impl Operation {
+    fn new(operator: Arithmetic, [left_scale, right_scale]: [i32; 2], scale: i32) -> Self {
+        let (left_excess, exact_scale) = match operator {
+            Arithmetic::Multiply => (0, left_scale + right_scale),
+            Arithmetic::Divide => (left_scale - right_scale - scale, scale),
+            Arithmetic::Add | Arithmetic::Subtract | Arithmetic::Modulo => {
+                (left_scale - right_scale, left_scale.max(right_scale))
+            }
+        };
+        let exponents = [left_excess.min(0), left_excess.max(0)].map(i32::unsigned_abs);
+        Self { operator, exponents, shift: scale - exact_scale }
     }
-    let negative = left.is_negative() != right.is_negative();
-    let step = i256::from_i128(if negative { -1 } else { 1 });
-    quotient.checked_add(step)
+
+    /// Returns the result, or `None` if it exceeds 128 bits. Only the rare values whose intermediate results need more than
+    /// that are computed with 256 bits.
+    #[inline]
+    fn apply(self, left: i128, right: i128) -> Option<i128> {
+        self.apply_in(left, right).or_else(|| self.apply_in(i256::from_i128(left), i256::from_i128(right))?.to_i128())
+    }
+
+    #[inline]
+    fn apply_in<T: Digits>(self, left: T, right: T) -> Option<T> {
+        let left = left.scale_up(self.exponents[0])?;
+        let right = right.scale_up(self.exponents[1])?;
+        let exact = match self.operator {
+            Arithmetic::Add => left.add(right),
+            Arithmetic::Subtract => left.subtract(right),
+            Arithmetic::Multiply => left.multiply(right),
+            Arithmetic::Divide => left.divide(right),
+            Arithmetic::Modulo => left.remainder(right),
+        }?;
+        match self.shift {
+            0.. => exact.scale_up(self.shift.unsigned_abs()),
+            _ => exact.divide(T::power_of_ten(self.shift.unsigned_abs())?),
+        }
+    }
 }
 
 fn arithmetic(arguments: &Arguments<'_>, operator: Arithmetic) -> Result<ColumnarValue> {
@@ -145,72 +176,48 @@ fn arithmetic(arguments: &Arguments<'_>, operator: Arithmetic) -> Result<Columna
         Some(DataType::Decimal128(_, scale)) => Ok(i32::from(scale)),
         other => exec_err!("decimal arithmetic does not support {other:?}"),
     };
-    let left_scale = scale_of(0)?;
-    let right_scale = scale_of(1)?;
     let DataType::Decimal128(precision, result_scale) = *arguments.result else {
         return exec_err!("unexpected result type {} in decimal arithmetic", arguments.result);
     };
+    let operation = Operation::new(operator, [scale_of(0)?, scale_of(1)?], result_scale.into());
     let left = arguments.numbers::<Decimal128Type>(0)?;
     let right = arguments.numbers::<Decimal128Type>(1)?;
-    let scale = i32::from(result_scale);
-    let aligned = left_scale.max(right_scale);
-    let dividend_factor = u32::try_from(scale + right_scale - left_scale).ok().and_then(|up| 10_i64.checked_pow(up));
-    let compute = |left: i128, right: i128| -> Option<i128> {
-        // Most quotients need no more than 128 bits.
-        if let (Arithmetic::Divide, Some(factor), Ok(left), Ok(right)) =
-            (operator, dividend_factor, i64::try_from(left), i64::try_from(right))
-        {
-            let dividend = u128::from(left.unsigned_abs()) * u128::from(factor.unsigned_abs());
-            let divisor = u128::from(right.unsigned_abs());
-            let magnitude = i128::try_from((dividend + divisor / 2).checked_div(divisor)?).ok()?;
-            return fits(magnitude, precision).then_some(if (left < 0) == (right < 0) {
-                magnitude
-            } else {
-                -magnitude
-            });
-        }
-        let left = i256::from_i128(left);
-        let right = i256::from_i128(right);
-        let align = |value: i256, from: i32| value.checked_mul(power(aligned - from)?);
-        let (exact, exact_scale) = match operator {
-            Arithmetic::Add => (align(left, left_scale)?.checked_add(align(right, right_scale)?)?, aligned),
-            Arithmetic::Subtract => (align(left, left_scale)?.checked_sub(align(right, right_scale)?)?, aligned),
-            Arithmetic::Multiply => (left.checked_mul(right)?, left_scale + right_scale),
-            Arithmetic::Divide => {
-                let up = scale + right_scale - left_scale;
-                let (left, right) = match up {
-                    0.. => (left.checked_mul(power(up)?)?, right),
-                    _ => (left, right.checked_mul(power(-up)?)?),
-                };
-                (divide(left, right)?, scale)
-            }
-            Arithmetic::Modulo => (align(left, left_scale)?.checked_rem(align(right, right_scale)?)?, aligned),
-        };
-        let digits = match scale - exact_scale {
-            up @ 0.. => exact.checked_mul(power(up)?)?,
-            down => divide(exact, power(-down)?)?,
-        };
-        digits.to_i128().filter(|digits| fits(*digits, precision))
-    };
     let rows = arguments.rows_to_compute();
-    let mut values = Vec::with_capacity(rows);
+    let mut results = Decimal128Builder::with_capacity(rows).with_precision_and_scale(precision, result_scale)?;
     for row in 0..rows {
-        values.push(match (left.get(row), right.get(row)) {
+        results.append_option(match (left.get(row), right.get(row)) {
             (Some(_), Some(0)) if matches!(operator, Arithmetic::Divide | Arithmetic::Modulo) => {
                 return exec_err!("division by zero");
             }
-            (Some(left), Some(right)) => compute(left, right),
+            (Some(left), Some(right)) => operation.apply(left, right).filter(|digits| fits(*digits, precision)),
             _ => None,
         });
     }
-    let array =
-        PrimitiveArray::<Decimal128Type>::from_iter(values).with_precision_and_scale(precision, result_scale)?;
-    arguments.finish(Arc::new(array) as ArrayRef)
+    arguments.finish(Arc::new(results.finish()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn results_are_equal_in_both_widths() {
+        let magnitudes =
+            [0, 1, 5, 15, 999, i64::MAX.into(), u64::MAX.into(), 1 << 64, 5 * 10_i128.pow(25), 10_i128.pow(38) - 1];
+        let values = Vec::from_iter(magnitudes.into_iter().flat_map(|magnitude| [magnitude, -magnitude]));
+        let operators =
+            [Arithmetic::Add, Arithmetic::Subtract, Arithmetic::Multiply, Arithmetic::Divide, Arithmetic::Modulo];
+        for operator in operators {
+            for (scales, scale) in [([0, 0], 0), ([2, 1], 2), ([1, 2], 6), ([18, 18], 6), ([38, 0], 6), ([0, 38], 38)] {
+                let operation = Operation::new(operator, scales, scale);
+                for (&left, &right) in values.iter().flat_map(|left| values.iter().map(move |right| (left, right))) {
+                    let wide =
+                        operation.apply_in(i256::from_i128(left), i256::from_i128(right)).and_then(i256::to_i128);
+                    assert_eq!(operation.apply(left, right), wide, "{operation:?} {left} {right}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn extreme_exponents_round_to_zero_or_do_not_fit() {
