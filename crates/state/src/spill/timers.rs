@@ -61,7 +61,7 @@ impl LiveTimers {
     /// Returns the timers of `all` that may be live, in ascending order and each once.
     pub(super) fn among(self, all: Vec<Timers>) -> impl Iterator<Item = Result<Timer>> {
         let mut merge =
-            Merge::of_cursors(all.into_iter().filter_map(|timers| timers.cursor).collect(), Direction::Forward);
+            Merge::of_cursors(all.into_iter().filter_map(|timers| Some(*timers.cursor?)).collect(), Direction::Forward);
         let merged = std::iter::from_fn(move || {
             let timer = Timer::from_key(merge.entry()?.1.key)?;
             Some(merge.step_key().map(|()| timer).map_err(spill_error))
@@ -79,7 +79,7 @@ impl LiveTimers {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timers {
     /// `None` if there are none, so that their file is freed.
-    cursor: Option<Cursor>,
+    cursor: Option<Box<Cursor>>,
     disk_bytes: u64,
 }
 
@@ -99,7 +99,7 @@ impl Timers {
         let disk_bytes = run.size_bytes();
         let mut cursor = Cursor::with_read_ahead(run.sorted, AHEAD_BYTES);
         cursor.seek_rank(0).map_err(spill_error)?;
-        Ok(Self { cursor: Some(cursor), disk_bytes })
+        Ok(Self { cursor: Some(Box::new(cursor)), disk_bytes })
     }
 
     pub(super) fn disk_bytes(&self) -> u64 {
