@@ -5,6 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use weir_pg_types::{Error, Result, SqlState};
 
@@ -157,18 +158,34 @@ impl Drop for TemporaryFile {
     }
 }
 
-/// Stops a query from another thread. Clones share their state.
+/// Stops a query from another thread, or at a deadline. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub struct Cancellation(Arc<OnceLock<Error>>);
+pub struct Cancellation {
+    reason: Arc<OnceLock<Error>>,
+    deadline: Option<Instant>,
+}
 
 impl Cancellation {
+    /// Returns a handle with which the query cancels itself. Every check then reads the clock, so this suits only short times.
+    pub fn after(duration: Duration) -> Self {
+        Self { reason: Arc::default(), deadline: Some(Instant::now() + duration) }
+    }
+
     /// Makes the query fail with `reason`, unless it has been cancelled already.
     pub fn cancel(&self, reason: Error) {
-        self.0.get_or_init(|| reason);
+        self.reason.get_or_init(|| reason);
+    }
+
+    /// Returns whether the query has been cancelled, or has noticed its deadline.
+    pub fn is_cancelled(&self) -> bool {
+        self.reason.get().is_some()
     }
 
     /// Fails if the query has been cancelled.
     pub fn check(&self) -> Result<()> {
-        self.0.get().map_or(Ok(()), |reason| Err(reason.clone()))
+        if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+            self.cancel(SqlState::QUERY_CANCELED.error("the query has reached its deadline"));
+        }
+        self.reason.get().map_or(Ok(()), |reason| Err(reason.clone()))
     }
 }

@@ -16,7 +16,6 @@ const OTHER_SELECTIVITY: f64 = 0.5;
 pub(super) const LARGE_INPUT_ROWS: f64 = 1e6;
 
 const QUICK_NODES_MAX: usize = 500;
-const TRIVIAL_ROWS_MAX: f64 = 32.0;
 /// The functions and operators that take little time for values of ordinary sizes.
 const QUICK_FUNCTIONS: &[&str] =
     &["+", "-", "*", "/", "%", "||", "->", "->>", "abs", "round", "length", "lower", "upper", "now", "count", "sum"];
@@ -134,32 +133,21 @@ pub(super) fn is_quick(root: Node<'_>) -> bool {
     count <= QUICK_NODES_MAX && !has_slow_part
 }
 
-/// Returns true only if no operator of a plan can produce more than a few rows.
-pub(super) fn has_few_rows(root: &Relation) -> bool {
-    row_bound(root).is_some()
-}
-
-/// Returns the greatest possible number of rows, if it is small for this operator and for those below it.
-fn row_bound(relation: &Relation) -> Option<f64> {
-    let is_list = |array: &Expr| matches!(array.kind, ExprKind::Constant(_) | ExprKind::Array(_));
-    let bound = match relation {
-        Relation::IndexScan { access, .. }
-            if access.is_key_lookup() && relation.expressions().into_iter().all(is_list) =>
-        {
-            Statistics::default().key_count(&access.conditions)
-        }
-        Relation::Values { rows, .. } => rows.len() as f64,
-        Relation::Join { left, right, .. } | Relation::HashJoin { left, right, .. } => {
-            row_bound(left)?.max(1.0) * row_bound(right)?.max(1.0)
-        }
-        Relation::Aggregate { input, grouping_sets, .. } if grouping_sets.len() == 1 => row_bound(input)?,
-        Relation::Filter { input, .. }
-        | Relation::Project { input, .. }
-        | Relation::Distinct { input, .. }
-        | Relation::Sort { input, .. }
-        | Relation::TopSort { input, .. }
-        | Relation::Limit { input, .. } => row_bound(input)?,
-        _ => return None,
-    };
-    (bound <= TRIVIAL_ROWS_MAX).then_some(bound)
+/// Returns whether a plan reads its rows through indexes, and each of its operators does little work for one row.
+pub(super) fn has_short_steps(relation: &Relation) -> bool {
+    let is_short = matches!(
+        relation,
+        Relation::IndexScan { .. }
+            | Relation::Values { .. }
+            | Relation::Join { .. }
+            | Relation::HashJoin { .. }
+            | Relation::Aggregate { .. }
+            | Relation::Filter { .. }
+            | Relation::Project { .. }
+            | Relation::Distinct { .. }
+            | Relation::Sort { .. }
+            | Relation::TopSort { .. }
+            | Relation::Limit { .. }
+    );
+    is_short && relation.inputs().into_iter().all(has_short_steps)
 }

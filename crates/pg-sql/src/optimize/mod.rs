@@ -58,9 +58,9 @@ impl Plan {
         Self { root, output, column_types: query.column_types.clone() }
     }
 
-    /// Returns whether the plan only looks up a few keys and does little work on their rows.
-    pub fn is_trivial(&self) -> bool {
-        cost::is_quick(Node::Relation(&self.root)) && cost::has_few_rows(&self.root)
+    /// Returns whether the plan can end within microseconds, and notices a cancellation as quickly if it has more rows.
+    pub fn may_be_short(&self) -> bool {
+        cost::is_quick(Node::Relation(&self.root)) && cost::has_short_steps(&self.root)
     }
 
     /// Returns the lines of `EXPLAIN`.

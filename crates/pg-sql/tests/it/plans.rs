@@ -196,20 +196,21 @@ Hash Join  (rows=2000)
 }
 
 #[test]
-fn only_cheap_work_on_a_few_keys_is_trivial() {
+fn only_cheap_work_on_the_rows_of_indexes_may_be_short() {
     let fixture = Fixture::new();
-    for (sql, is_trivial) in [
+    for (sql, may_be_short) in [
         ("SELECT 1", true),
         ("SELECT id, other + 1 FROM users WHERE id = $1", true),
         ("SELECT * FROM users u JOIN orders o ON o.id = u.other WHERE u.id IN (1, 2) ORDER BY 2 LIMIT 1", true),
         ("SELECT * FROM users WHERE other = $1", false),
-        ("SELECT * FROM pairs WHERE id = $1", false),
+        ("SELECT * FROM pairs WHERE id = $1", true),
+        ("SELECT * FROM users ORDER BY id DESC LIMIT 10", true),
         ("SELECT repeat('x', other) FROM users WHERE id = $1", false),
         ("SELECT repeat('x', 5)", false),
         ("SELECT generate_series(1, other) FROM users WHERE id = $1", false),
     ] {
         let prepared = fixture.database.prepare(sql, &["7"], "UTC").unwrap();
-        assert_eq!(is_simple(&prepared.query) && prepared.plan.is_trivial(), is_trivial, "{sql}");
+        assert_eq!(is_simple(&prepared.query) && prepared.plan.may_be_short(), may_be_short, "{sql}");
     }
 }
 

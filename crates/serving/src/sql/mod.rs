@@ -1,6 +1,6 @@
 //! Runs the statements that read tables.
 //!
-//! A lookup by key is answered on its session's thread. Every other query runs on threads of lower priority, within one
+//! A short query through indexes is answered on its session's thread. Every other query runs on threads of lower priority, within one
 //! pool of memory.
 
 mod arrow_rows;

@@ -18,6 +18,9 @@ use super::rows::{Columns, RowBatch, RowSender, Rows, crashed};
 use crate::error::{StatementError, StatementResult};
 
 const BATCH_ROWS: usize = 4096;
+/// The time for which a query may run on its session's thread, because the change of threads would cost more than most index
+/// queries do. A query that needs longer starts again.
+const TRIAL_TIME: Duration = Duration::from_micros(500);
 
 /// A query with everything that it needs to run.
 pub(super) struct BoundQuery {
@@ -29,12 +32,13 @@ pub(super) struct BoundQuery {
 }
 
 impl BoundQuery {
-    /// Begins to compute the rows on `runtime`. A lookup by key is answered at once.
+    /// Begins to compute the rows on `runtime`. A short query is answered at once.
     pub(super) fn start(self, columns: Columns, parameters: Vec<Datum>, runtime: &Handle) -> Rows {
         let plan = optimize::is_simple(&self.query).then(|| Plan::new(&self.query, &parameters, &self.context));
-        match plan {
-            Some(plan) if plan.is_trivial() && self.explain.is_none() => Rows::ready(columns, self.all_rows(&plan)),
-            plan => Rows::spawn(columns, runtime, |output| self.run(plan, parameters, output)),
+        let short = plan.as_ref().filter(|plan| plan.may_be_short() && self.explain.is_none());
+        match short.and_then(|plan| self.try_briefly(plan)) {
+            Some(result) => Rows::ready(columns, result),
+            None => Rows::spawn(columns, runtime, |output| self.run(plan, parameters, output)),
         }
     }
 
@@ -42,15 +46,14 @@ impl BoundQuery {
         Cursor::new(plan, self.context.clone(), Arc::clone(&self.resources), cancellation)
     }
 
-    fn all_rows(&self, plan: &Plan) -> StatementResult<RowBatch> {
-        let mut cursor = self.cursor(plan, Cancellation::default())?;
-        let mut values = Vec::new();
-        let mut row_count = 0;
-        while let Some(batch) = cursor.next_batch(BATCH_ROWS)? {
-            row_count += batch.row_count();
-            values.extend(batch.rows().flatten().cloned());
+    /// Returns the whole result if it is one batch, and can be computed within [`TRIAL_TIME`].
+    fn try_briefly(&self, plan: &Plan) -> Option<StatementResult<RowBatch>> {
+        let deadline = Cancellation::after(TRIAL_TIME);
+        match self.cursor(plan, deadline.clone()).and_then(advance) {
+            Ok((batch, None)) => Some(Ok(batch.unwrap_or_else(|| RowBatch::new(Vec::new(), 0)))),
+            Err(error) if !deadline.is_cancelled() => Some(Err(error)),
+            _ => None,
         }
-        Ok(RowBatch::new(values, row_count))
     }
 
     async fn run(self, plan: Option<Plan>, parameters: Vec<Datum>, output: RowSender) -> StatementResult<()> {
