@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::index::Boundary;
+use crate::key::compare_keys;
 use crate::page::{Entry, Page, Slot};
 use crate::reader::{Access, PageReader, TRANSFER_BYTES};
 use crate::run::Run;
@@ -37,6 +38,12 @@ struct Position {
 impl Position {
     fn new(page: Page, page_rank: u64, index: usize) -> Self {
         Self { slot: page.slot(index), page, page_rank, index }
+    }
+
+    #[inline]
+    fn move_to(&mut self, index: usize) {
+        self.index = index;
+        self.slot = self.page.slot(index);
     }
 
     fn page_end(&self) -> Boundary {
@@ -73,16 +80,12 @@ impl Cursor {
     /// # Errors
     /// If a page cannot be read.
     pub fn seek(&mut self, key: &[u8], direction: Direction) -> io::Result<u64> {
-        let Self { run, reader, position } = self;
-        let previous = position.take();
-        let begins_below = |page: &Page| page.key(page.slot(0)) < key;
-        let span = run.index.span_of_key(key, |span| {
-            reader.restart(1);
-            Ok(begins_below(&reader.page(run, run.index.bytes_of(span), Access::Search)?))
-        })?;
-        let previous =
-            previous.filter(|at| at.page.offset() == run.index.start_of(span).offset || begins_below(&at.page));
-        self.search(span, previous, Access::Search, |page, _| page.count_below(key))?;
+        match &mut self.position {
+            Some(at) if is_below(&at.page, 0, key) && !is_below(&at.page, at.page.entry_count() - 1, key) => {
+                at.move_to(at.page.count_below(key));
+            }
+            _ => self.search_key(key)?,
+        }
         let rank = self.position.as_ref().map_or(self.run.entry_count(), |at| at.page_rank + at.index as u64);
         match direction {
             Direction::Forward => {}
@@ -90,6 +93,18 @@ impl Cursor {
             Direction::Backward => self.seek_rank(rank - 1)?,
         }
         Ok(rank)
+    }
+
+    fn search_key(&mut self, key: &[u8]) -> io::Result<()> {
+        let Self { run, reader, position } = self;
+        let previous = position.take();
+        let span = run.index.span_of_key(key, |span| {
+            reader.restart(1);
+            Ok(is_below(&reader.page(run, run.index.bytes_of(span), Access::Search)?, 0, key))
+        })?;
+        let start = run.index.start_of(span).offset;
+        let previous = previous.filter(|at| at.page.offset() == start || is_below(&at.page, 0, key));
+        self.search(span, previous, Access::Search, |page, _| page.count_below(key))
     }
 
     /// Moves to the entry that has `rank` entries before it.
@@ -154,8 +169,7 @@ impl Cursor {
         if index >= position.page.entry_count() {
             return self.turn_page(direction);
         }
-        position.index = index;
-        position.slot = position.page.slot(index);
+        position.move_to(index);
         Ok(())
     }
 
@@ -171,4 +185,10 @@ impl Cursor {
         }
         Ok(())
     }
+}
+
+/// Returns whether an entry of a page is less than `key`.
+#[inline]
+fn is_below(page: &Page, index: usize, key: &[u8]) -> bool {
+    compare_keys(page.key(page.slot(index)), key).is_lt()
 }

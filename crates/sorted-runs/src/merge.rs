@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::cursor::{Cursor, Direction};
+use crate::key::head;
 use crate::page::Entry;
 use crate::run::Run;
 
@@ -20,7 +21,7 @@ pub struct Merge {
 /// The current entry of one run.
 #[derive(Clone, Copy, Debug)]
 struct Candidate {
-    /// The first bytes of its key, padded with zeros. They decide most comparisons.
+    /// The [`head`] of its key, which decides most comparisons.
     head: u128,
     run: usize,
 }
@@ -28,13 +29,7 @@ struct Candidate {
 impl Candidate {
     #[inline]
     fn of(run: usize, cursor: &Cursor) -> Option<Self> {
-        let key = cursor.key()?;
-        let head = key.first_chunk().copied().unwrap_or_else(|| {
-            let mut head = [0; size_of::<u128>()];
-            head[..key.len()].copy_from_slice(key);
-            head
-        });
-        Some(Self { head: u128::from_be_bytes(head), run })
+        Some(Self { head: head(cursor.key()?), run })
     }
 }
 

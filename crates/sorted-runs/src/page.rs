@@ -12,6 +12,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use crate::key::compare_keys;
+
 pub(crate) const HEADER_BYTES: usize = 8;
 const SLOT_BYTES: usize = size_of::<u16>();
 
@@ -117,22 +119,13 @@ impl Page {
         let mut candidates = 0..self.entry_count;
         while !candidates.is_empty() {
             let middle = candidates.start.midpoint(candidates.end);
-            if is_less(self.key(self.slot(middle)), key) {
+            if compare_keys(self.key(self.slot(middle)), key).is_lt() {
                 candidates.start = middle + 1;
             } else {
                 candidates.end = middle;
             }
         }
         candidates.start
-    }
-}
-
-/// Compares two keys. The first word decides most comparisons without a call of `memcmp`.
-#[inline]
-pub(crate) fn is_less(one: &[u8], other: &[u8]) -> bool {
-    match (one.first_chunk(), other.first_chunk()) {
-        (Some(one), Some(other)) if one != other => u64::from_be_bytes(*one) < u64::from_be_bytes(*other),
-        _ => one < other,
     }
 }
 

@@ -1,5 +1,6 @@
 //! An external merge sort, which writes a run from entries in any order.
 
+use std::hint::black_box;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,12 +10,15 @@ use tempfile::{NamedTempFile, TempPath};
 use crate::cache::Cache;
 use crate::cursor::Direction;
 use crate::file::{FileWriter, RunOptions};
+use crate::key::{HEAD_BYTES, head};
 use crate::merge::Merge;
 use crate::page::Entry;
 use crate::run::Run;
 
 /// The greatest number of runs in one merge.
 const FAN_IN: usize = 64;
+/// The number of sorted entries whose cache misses overlap.
+const PREFETCHED_ENTRIES: usize = 128;
 
 /// A sort that spills to temporary runs. Entries with equal keys are in no particular order.
 #[derive(Debug)]
@@ -36,7 +40,7 @@ struct Buffer {
 #[derive(Debug)]
 struct Place {
     /// The first bytes of the key, which decide most comparisons without an access to the buffer.
-    head: u64,
+    head: u128,
     start: usize,
     key_bytes: u32,
     value_bytes: u32,
@@ -105,11 +109,8 @@ impl Sorter {
 
 impl Buffer {
     fn push(&mut self, Entry { key, value }: Entry<'_>) -> io::Result<()> {
-        let mut head = [0; 8];
-        let head_bytes = key.len().min(head.len());
-        head[..head_bytes].copy_from_slice(&key[..head_bytes]);
         self.places.push(Place {
-            head: u64::from_be_bytes(head),
+            head: head(key),
             start: self.bytes.len(),
             key_bytes: key.len().try_into().map_err(io::Error::other)?,
             value_bytes: value.len().try_into().map_err(io::Error::other)?,
@@ -127,7 +128,11 @@ impl Buffer {
     fn flush(&mut self, output: impl Write, options: RunOptions) -> io::Result<()> {
         self.sort();
         let mut writer = FileWriter::new(output, options, self.places.len() as u64);
-        self.places.drain(..).try_for_each(|place| writer.push(place.entry(&self.bytes)))?;
+        for places in self.places.chunks(PREFETCHED_ENTRIES) {
+            black_box(places.iter().fold(0, |all, place| all | self.bytes.get(place.start).unwrap_or(&0)));
+            places.iter().try_for_each(|place| writer.push(place.entry(&self.bytes)))?;
+        }
+        self.places.clear();
         self.bytes.clear();
         writer.finish()
     }
@@ -135,7 +140,12 @@ impl Buffer {
     fn sort(&mut self) {
         let Self { bytes, places } = self;
         places.sort_unstable_by(|one, other| {
-            one.head.cmp(&other.head).then_with(|| one.entry(bytes).key.cmp(other.entry(bytes).key))
+            one.head.cmp(&other.head).then_with(|| {
+                if one.key_bytes.min(other.key_bytes) as usize <= HEAD_BYTES {
+                    return one.key_bytes.cmp(&other.key_bytes);
+                }
+                one.entry(bytes).key.cmp(other.entry(bytes).key)
+            })
         });
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use crate::filter::{Filter, KeyHash};
 use crate::index::{Boundary, Index};
-use crate::page::{Entry, PageBuffer, is_less};
+use crate::key::compare_keys;
+use crate::page::{Entry, PageBuffer};
 use crate::reader::TRANSFER_BYTES;
 use crate::run::{Run, Storage};
 
@@ -64,7 +65,7 @@ impl<W: Write> RunWriter<W> {
     /// `InvalidInput` if its key is less than the previous one, `FileTooLarge` if the previous entry exceeds 4 GiB, and the errors
     /// of the output.
     pub fn push(&mut self, entry: Entry<'_>) -> io::Result<()> {
-        if is_less(entry.key, &self.last_key) {
+        if compare_keys(entry.key, &self.last_key).is_lt() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the entries of a run are not sorted"));
         }
         // A large entry has its own page, so that the search for a small neighbour does not read it.

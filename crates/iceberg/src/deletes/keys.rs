@@ -15,7 +15,7 @@ use arrow::row::{RowConverter, Rows, SortField};
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
 use tempfile::TempPath;
-use weir_sorted_runs::{Cursor, Direction, KeyHash, Run, RunOptions, Sorter};
+use weir_sorted_runs::{Cursor, Direction, KeyHash, Run, RunOptions, Sorter, compare_keys};
 use weir_types::{Error, Result};
 
 use crate::cache::Cache;
@@ -107,10 +107,10 @@ fn search(keys: &KeyIndex, indexes: &[Arc<KeyIndex>]) -> io::Result<Vec<RoaringB
         let hash = KeyHash::of(key);
         for (_, cursor, positions) in searched.iter_mut().filter(|(run, ..)| run.may_contain(hash)) {
             // Both runs are sorted, so the cursor is often at the key already.
-            if cursor.key().is_none_or(|current| current < key) {
+            if cursor.key().is_none_or(|current| compare_keys(current, key).is_lt()) {
                 cursor.seek(key, Direction::Forward)?;
             }
-            while let Some(entry) = cursor.entry().filter(|entry| entry.key == key) {
+            while let Some(entry) = cursor.entry().filter(|entry| compare_keys(entry.key, key).is_eq()) {
                 positions.extend(entry.value.first_chunk().map(|position| u32::from_le_bytes(*position)));
                 cursor.step(Direction::Forward)?;
             }

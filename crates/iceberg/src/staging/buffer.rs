@@ -62,7 +62,7 @@ impl Changes {
 
 /// Returns the last change of each key. `keys` has those of each batch.
 pub(super) fn last_changes(batches: Vec<Changes>, keys: &[Rows]) -> Result<Vec<Changes>> {
-    let mut seen = hashbrown::HashSet::new();
+    let mut seen = hashbrown::HashSet::with_capacity(keys.iter().map(Rows::num_rows).sum());
     let mut kept = Vec::new();
     for (changes, keys) in batches.into_iter().zip(keys).rev() {
         let mut is_last: Vec<bool> = keys.iter().rev().map(|key| seen.insert(key.data())).collect();

@@ -220,7 +220,10 @@ impl Expression {
 /// Appends the values of expressions to a row.
 pub(super) fn append_values(expressions: &[Expression], frame: &mut Frame, row: &mut Vec<Datum>) -> Result<()> {
     for expression in expressions {
-        row.push(expression.evaluate(frame)?);
+        match expression.borrow(frame) {
+            Some(value) => row.push(value.clone()),
+            None => row.push(expression.evaluate(frame)?),
+        }
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ pub(crate) fn is_reserved(word: &str) -> bool {
 
 /// Returns whether a list that is separated by spaces has a word, in any case.
 pub(super) fn is_listed(list: &str, word: &str) -> bool {
-    list.split(' ').any(|listed| listed.eq_ignore_ascii_case(word))
+    list.as_bytes().split(|byte| *byte == b' ').any(|listed| listed.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Returns the word that the parser has just consumed.

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::io;
 use std::sync::Arc;
 
-use weir_sorted_runs::{Cursor, Direction, Entry, KeyHash, Merge, Run};
+use weir_sorted_runs::{Cursor, Direction, Entry, KeyHash, Merge, Run, compare_keys};
 
 use super::codec::{RowBuffer, RowCodec, StoredValue};
 use super::sort_key::KeyInterval;
@@ -151,6 +151,7 @@ impl KeyGroup {
     }
 
     /// Returns the row with the highest number that has not been replaced or removed.
+    #[inline]
     pub(super) fn resolve(&mut self, layers: &Layers) -> io::Result<Option<Row<'_>>> {
         if self.entries.len() > 1 {
             self.entries.sort_unstable_by_key(|entry| Reverse((layers.number(entry.ordinal), entry.layer)));
@@ -219,6 +220,7 @@ impl RangeScan {
     }
 
     /// Returns the next entry with its layer, without passing it.
+    #[inline]
     pub(super) fn peek(&mut self) -> io::Result<Option<(usize, Entry<'_>)>> {
         let is_forward = self.direction == Direction::Forward;
         loop {
@@ -226,7 +228,10 @@ impl RangeScan {
             if !std::mem::replace(&mut self.is_in_interval, true) {
                 self.merge.seek(if is_forward { &interval.start } else { &interval.end })?;
             }
-            let is_inside = |key: &[u8]| if is_forward { key < &interval.end[..] } else { key >= &interval.start[..] };
+            let is_inside = |key: &[u8]| match is_forward {
+                true => compare_keys(key, &interval.end).is_lt(),
+                false => compare_keys(key, &interval.start).is_ge(),
+            };
             if self.merge.entry().is_some_and(|(_, entry)| is_inside(entry.key)) {
                 return Ok(self.merge.entry().map(|(run, entry)| (self.layers[run], entry)));
             }
@@ -246,7 +251,9 @@ impl RangeScan {
         group.reset(first.key);
         group.push(layer, first.value);
         self.merge.step()?;
-        while let Some((run, entry)) = self.merge.entry().filter(|(_, entry)| entry.key == group.key) {
+        while let Some((run, entry)) =
+            self.merge.entry().filter(|(_, entry)| compare_keys(entry.key, &group.key).is_eq())
+        {
             group.push(self.layers[run], entry.value);
             self.merge.step()?;
         }
