@@ -1,6 +1,7 @@
 //! Tests the limits on the memory, the disk space and the time of queries.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use weir_pg_sql::bind::bind_expression;
 use weir_pg_sql::execute::{Cancellation, Cursor, Resources, ScalarProgram};
@@ -110,10 +111,22 @@ fn another_thread_can_cancel_an_endless_query() {
         assert!(cursor.next_batch(1).unwrap().is_some());
         let query = std::thread::spawn(move || cursor.next_batch(1));
         // The outcome is the same however far the query has come.
-        std::thread::sleep(std::time::Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(20));
         cancellation.cancel(SqlState::QUERY_CANCELED.error("stopped"));
         assert_eq!(query.join().unwrap().unwrap_err().to_string(), "57014: stopped");
     }
+}
+
+#[test]
+fn a_deadline_ends_an_endless_query_and_differs_from_its_errors() {
+    let outcome = |sql: &str, duration| {
+        let deadline = Cancellation::after(duration);
+        let error = start(sql, &pool(LARGE_POOL_BYTES, 0), deadline.clone()).next_batch(1).unwrap_err();
+        (error.state(), deadline.is_cancelled())
+    };
+    let endless = "SELECT count(*) FROM generate_series(1, 1e18::bigint)";
+    assert_eq!(outcome(endless, Duration::from_millis(1)), (SqlState::QUERY_CANCELED, true));
+    assert_eq!(outcome("SELECT 1 / 0", Duration::from_secs(3600)), (SqlState::DIVISION_BY_ZERO, false));
 }
 
 #[test]
