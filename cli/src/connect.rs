@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -37,6 +38,10 @@ const JOBMANAGER_DEFAULT: &str = "127.0.0.1:6123";
 const STORE_DEFAULT: &str = "127.0.0.1:6124";
 /// The maximum reply size. Catalogue listings of large clusters exceed tonic's default of 4 MiB.
 const REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// Whether this process has reached a leader. Until then, a refused connection means a wrong address or no cluster, and fails at
+/// once. Afterwards it means a restart, which every request of a command must survive.
+static HAS_REACHED_LEADER: AtomicBool = AtomicBool::new(false);
 
 /// A client of the JobManager's API.
 pub(crate) type JobManager = ClientClient<Channel>;
@@ -109,7 +114,10 @@ pub(crate) async fn jobmanager_at(addresses: &str) -> Result<JobManager> {
             return Err(Error::invalid("no JobManager address was given").with_hint("Write HOST:PORT."));
         };
         let error = match leader_at(&address, !one).await {
-            Ok(jobmanager) => return Ok(jobmanager),
+            Ok(jobmanager) => {
+                HAS_REACHED_LEADER.store(true, Ordering::Relaxed);
+                return Ok(jobmanager);
+            }
             Err(error) if Instant::now() < deadline => error,
             Err(error) => return Err(error),
         };
@@ -181,19 +189,7 @@ where
     R: Clone,
     F: Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
 {
-    exchange(global, false, request, call).await.map_err(|unanswered| unanswered.error)
-}
-
-/// Like [`ask`], but also retries the initial connection, for a JobManager that was recently reachable.
-///
-/// # Errors
-/// See [`ask`].
-pub(crate) async fn ask_again<R, T, F>(global: &Global, request: R, call: impl FnMut(JobManager, R) -> F) -> Result<T>
-where
-    R: Clone,
-    F: Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
-{
-    exchange(global, true, request, call).await.map_err(|unanswered| unanswered.error)
+    exchange(global, request, call).await.map_err(|unanswered| unanswered.error)
 }
 
 /// Like [`ask`], for a command that is not idempotent across invocations. If the outcome is unknown, the error explains
@@ -211,7 +207,7 @@ where
     R: Clone,
     F: Future<Output = std::result::Result<tonic::Response<T>, tonic::Status>>,
 {
-    exchange(global, false, request, call).await.map_err(|Unanswered { error, was_sent }| {
+    exchange(global, request, call).await.map_err(|Unanswered { error, was_sent }| {
         if !was_sent || once.is_users {
             return error;
         }
@@ -253,7 +249,6 @@ struct Unanswered {
 
 async fn exchange<R, T, F>(
     global: &Global,
-    mut is_waited_for: bool,
     request: R,
     mut call: impl FnMut(JobManager, R) -> F,
 ) -> Result<T, Unanswered>
@@ -278,7 +273,6 @@ where
                         return Err(Unanswered { error, was_sent: false });
                     }
                     was_sent |= is_lost;
-                    is_waited_for = true;
                     // A long-running request can outlast the deadline before it is interrupted, so start a new
                     // deadline.
                     if asked.elapsed() > LEADER_TIMEOUT {
@@ -287,7 +281,7 @@ where
                     error
                 }
             },
-            Err(error) if is_waited_for && error.code.is_retryable() => error,
+            Err(error) if HAS_REACHED_LEADER.load(Ordering::Relaxed) && error.code.is_retryable() => error,
             Err(error) => return Err(Unanswered { error, was_sent }),
         };
         if Instant::now() >= deadline {

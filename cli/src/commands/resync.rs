@@ -42,7 +42,7 @@ pub(crate) async fn run(global: &Global, args: ResyncArgs) -> Result<()> {
 async fn await_resync(global: &Global, job: &str) -> Result<pb::JobUpdate> {
     let request = pb::JobRequest { job: job.to_owned(), ..pb::JobRequest::default() };
     loop {
-        match connect::ask_again(global, request.clone(), update::describe).await {
+        match connect::ask(global, request.clone(), update::describe).await {
             Err(error) if error.code == Code::FailedPrecondition => {}
             described => return described,
         }

@@ -171,7 +171,7 @@ pub(crate) async fn follow(
     loop {
         let request = pb::JobRequest { job: job.to_owned(), ..Default::default() };
         let watch = |mut jobmanager: JobManager, request| async move { jobmanager.watch_job(request).await };
-        let updates = connect::ask_again(global, request, watch).await.map_err(|error| lost(job, error))?;
+        let updates = connect::ask(global, request, watch).await.map_err(|error| lost(job, error))?;
         if let Some(ended) = follow_while_led(updates, quiet, &enough).await? {
             return Ok(ended);
         }

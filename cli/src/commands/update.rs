@@ -93,7 +93,7 @@ pub(super) async fn follow(global: &Global, started: pb::JobUpdate) -> Result<pb
     let name = format!("update {} of job {}", started.number, started.job_id);
     let mut line = output::Progress::new();
     let result = loop {
-        let update = connect::ask_again(global, request.clone(), describe).await?;
+        let update = connect::ask(global, request.clone(), describe).await?;
         if update.number != started.number {
             break Err(Error::new(
                 Code::FailedPrecondition,

@@ -58,9 +58,9 @@ pub(super) async fn job(run: &ApplyRun<'_>, id: &str) -> Result<ObservedJob> {
     loop {
         let before = latest_update(run, &request).await?;
         let describe = |mut jobmanager: JobManager, request| async move { jobmanager.describe_job(request).await };
-        let detail = connect::ask_again(run.global, request.clone(), describe).await?;
+        let detail = connect::ask(run.global, request.clone(), describe).await?;
         let list = |mut jobmanager: JobManager, request| async move { jobmanager.list_job_versions(request).await };
-        let mut versions = connect::ask_again(run.global, request.clone(), list).await?.versions.into_iter();
+        let mut versions = connect::ask(run.global, request.clone(), list).await?.versions.into_iter();
         let update = latest_update(run, &request).await?;
         // An update that has advanced in between may have replaced the script, or have taken it back.
         let progress = |update: &Option<pb::JobUpdate>| update.as_ref().map(|it| (it.number, it.state.clone()));
@@ -77,7 +77,7 @@ pub(super) async fn job(run: &ApplyRun<'_>, id: &str) -> Result<ObservedJob> {
 }
 
 async fn latest_update(run: &ApplyRun<'_>, request: &pb::JobRequest) -> Result<Option<pb::JobUpdate>> {
-    match connect::ask_again(run.global, request.clone(), update::describe).await {
+    match connect::ask(run.global, request.clone(), update::describe).await {
         Err(error) if error.code == Code::FailedPrecondition => Ok(None),
         update => update.map(Some),
     }
