@@ -39,6 +39,9 @@ pub(crate) struct CutoverArgs {
     /// Do not compare the rows of the targets with those of the source
     #[arg(long)]
     pub skip_comparison: bool,
+    /// Accept unique constraints that the target enforces differently, or not at all
+    #[arg(long)]
+    pub allow_differences: bool,
     #[command(flatten)]
     pub namespace: NamespaceArgs,
 }

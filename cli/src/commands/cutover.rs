@@ -11,9 +11,9 @@ use crate::identity::Identity;
 use crate::output;
 
 pub(crate) async fn run(global: &Global, args: CutoverArgs) -> Result<()> {
-    let CutoverArgs { job, plan: plan_only, skip_comparison, namespace } = args;
+    let CutoverArgs { job, plan: plan_only, skip_comparison, allow_differences, namespace } = args;
     let namespace = Identity::load(global)?.namespace(&namespace)?;
-    let request = pb::CutOverRequest { job, namespace, plan_only, skip_comparison };
+    let request = pb::CutOverRequest { job, namespace, plan_only, skip_comparison, allow_differences };
     let cut_over = |mut jobmanager: JobManager, request| async move { jobmanager.cut_over(request).await };
     let cutover = connect::ask(global, request, cut_over).await?;
     if global.json {

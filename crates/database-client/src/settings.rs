@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use tokio::io::AsyncReadExt;
-use weir_connector_kinds::jdbc::{JdbcUrl, SKIP_TRIGGERS, TRIGGERS, URL, certificate_files, driver_property};
+use weir_connector_kinds::jdbc::{JdbcUrl, URL, certificate_files, driver_property, ignores_foreign_keys};
 use weir_net::outbound::HostPolicy;
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
@@ -43,7 +43,8 @@ pub struct ConnectionSettings {
     /// The time limit for connecting and logging in.
     pub connect_timeout: Duration,
     pub(crate) search_path: Option<String>,
-    pub(crate) skips_triggers: bool,
+    /// Whether writes [ignore foreign keys](ignores_foreign_keys), and in PostgreSQL triggers too.
+    pub(crate) is_replica: bool,
     pub(crate) policy: HostPolicy,
     pub(crate) tls: TlsMode,
     pub(crate) root_certificates: Option<String>,
@@ -119,7 +120,7 @@ impl ConnectionSettings {
             password: table.text("password").map(str::to_owned).or_else(|| property("password")),
             connect_timeout: Duration::from_millis(table.duration_ms("connect.timeout", CONNECT_TIMEOUT_MS)?),
             search_path: property("currentSchema"),
-            skips_triggers: table.text(TRIGGERS) == Some(SKIP_TRIGGERS),
+            is_replica: ignores_foreign_keys(table),
             policy: HostPolicy::of(table)?,
             tls: match tls_mode(table)? {
                 TlsMode::Prefer | TlsMode::Require if root_certificates.is_some() => TlsMode::VerifyCa,

@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_connector_control::replication::{
-    Evolution, Preparation, SourceTables, discover, must_ignore_foreign_keys, must_skip_triggers, prepare_targets,
-    updated_tables,
+    Evolution, Preparation, SourceTables, discover, prepare_targets, replica_options, updated_tables,
 };
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS};
+use weir_connector_kinds::jdbc::ignores_foreign_keys;
 use weir_connector_kinds::replication::{Discovery, PlannedTypes, Replication, TargetKind, endpoints};
 use weir_coordination::metadata::JobRecord;
 use weir_sql::{FileSchemas, PlanContext, PlanStep};
 use weir_types::connector::MASK;
 use weir_types::graph::{ConnectorSpec, JobGraph, OperatorSpec};
 use weir_types::ids::JobId;
-use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE};
+use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE};
 use weir_types::update::OutputHistory;
 use weir_types::{Error, Result};
 
@@ -72,13 +71,11 @@ pub(super) async fn prepare(
         // The old version may skip the values of a column that is added before the switch.
         replication.tables.iter_mut().for_each(|table| table.storage = None);
     }
-    if Box::pin(must_ignore_foreign_keys(target, &replication)).await? {
-        set_for_targets(graph, &[(TRIGGERS, SKIP_TRIGGERS), (DELIVERY_GUARANTEE, AT_LEAST_ONCE)]);
-    } else if Box::pin(must_skip_triggers((source, target), &replication)).await? {
-        set_for_targets(graph, &[(TRIGGERS, SKIP_TRIGGERS)]);
-    }
+    let was_coupled = old_graph.or_else(|| snapshot?.plan.as_deref()).is_some_and(commits_together);
+    let replica = Box::pin(replica_options((source, target), &replication, was_coupled)).await?;
+    set_for_targets(graph, &replica.options);
     replication.store_in(&mut graph.options);
-    Ok(preparation.warnings)
+    Ok([preparation.warnings, replica.warnings].concat())
 }
 
 /// Prepares the targets of `plan`, which are reached like those of `graph`.
@@ -90,6 +87,14 @@ pub(super) async fn prepare_in_time(
     tokio::time::timeout(PREPARATION_TIMEOUT, Box::pin(prepare_targets(endpoints(graph)?, plan, old)))
         .await
         .map_err(|_| Error::unavailable("the target does not respond"))?
+}
+
+/// Returns whether some targets of a job are written exactly once, and with their foreign keys in force.
+fn commits_together(graph: &JobGraph) -> bool {
+    let dead_letters = graph.dead_letter_operators();
+    let mut tables =
+        graph.operators.iter().filter(|it| !dead_letters.contains(&it.id)).filter_map(|it| it.spec.table());
+    tables.any(|(_, table)| table.text(DELIVERY_GUARANTEE) == Some(EXACTLY_ONCE) && !ignores_foreign_keys(table))
 }
 
 fn set_for_targets(graph: &mut JobGraph, options: &[(&str, &str)]) {

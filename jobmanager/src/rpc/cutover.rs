@@ -3,7 +3,9 @@
 use arrow::ipc::reader::StreamReader;
 use futures::StreamExt;
 use weir_access::CallContext;
-use weir_connector_control::replication::{CutoverStep, check_plan_is_current, cut_over, incomplete_targets};
+use weir_connector_control::replication::{
+    CutoverOptions, CutoverStep, check_plan_is_current, cut_over, incomplete_targets,
+};
 use weir_connector_kinds::replication::{ExistingRows, Replication, endpoints};
 use weir_coordination::update::checked_targets;
 use weir_inspect::row_hashes::RowHashes;
@@ -56,7 +58,8 @@ pub(super) async fn run(
             Comparison { statements, call_context, job: &id, namespace: &namespace }.check(&graph, &plan).await?;
         }
     }
-    let steps = Box::pin(cut_over((source, target), &plan, request.plan_only)).await?;
+    let options = CutoverOptions { is_plan_only: request.plan_only, allows_differences: request.allow_differences };
+    let steps = Box::pin(cut_over((source, target), &plan, options)).await?;
     Ok(pb::Cutover { job_id: id, steps: steps.into_iter().map(step).collect() })
 }
 
@@ -99,16 +102,22 @@ impl Comparison<'_> {
         for target in checked_targets(graph) {
             let expected = self.digest(&target.table, false).await?;
             let stored = self.digest(&target.table, true).await?;
-            // A shared target also has the rows of other sources.
-            let is_shared = plan.existing_rows == ExistingRows::Keep && stored.rows > expected.rows;
-            if stored != expected && !is_shared {
+            if stored != expected {
                 differing.extend(target.sources);
             }
         }
         if differing.is_empty() {
             return Ok(());
         }
-        Err(incomplete_targets("these tables differ from their targets", &differing))
+        let error = incomplete_targets("these tables differ from their targets", &differing);
+        if plan.existing_rows != ExistingRows::Keep {
+            return Err(error);
+        }
+        // A digest cannot tell the rows of other sources from missing ones.
+        Err(error.with_hint(
+            "`weir resync JOB --check` lists the rows. If they are only those of other sources, repeat the command with \
+             --skip-comparison.",
+        ))
     }
 
     async fn digest(&self, table: &str, is_stored: bool) -> Result<Digest> {

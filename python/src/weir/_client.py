@@ -236,9 +236,11 @@ class Client:
         report_warnings(update)
         return JobUpdate.from_json(update)
 
-    def cutover(self, job: Job | str, *, plan_only: bool = False, skip_comparison: bool = False) -> Cutover:
+    def cutover(
+        self, job: Job | str, *, plan_only: bool = False, skip_comparison: bool = False, allow_differences: bool = False
+    ) -> Cutover:
         """Gives the targets of a replicated database the indexes and sequences of its source."""
-        body = {"plan_only": plan_only, "skip_comparison": skip_comparison}
+        body = {"plan_only": plan_only, "skip_comparison": skip_comparison, "allow_differences": allow_differences}
         return Cutover.from_json(self._control(job, "cutover", body, None))
 
     def wait_for_update(self, job: Job | str, *, timeout: float | None = None) -> JobUpdate:

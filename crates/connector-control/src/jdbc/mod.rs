@@ -21,7 +21,7 @@ use std::sync::Arc;
 use arrow_schema::Schema;
 use async_trait::async_trait;
 use weir_connector_kinds::jdbc::{
-    JdbcUrl, PARTITION_COLUMN, TRIGGERS, URL, WHOLE_TABLE, partitions, unsuitable_partition_column,
+    FOREIGN_KEYS, JdbcUrl, PARTITION_COLUMN, TRIGGERS, URL, WHOLE_TABLE, partitions, unsuitable_partition_column,
 };
 use weir_database_client::{ConnectionSettings, Dialect, RowDecoder, Session, TableDescription, TableName};
 use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
@@ -70,7 +70,7 @@ fn release(session: Reusable<Session>) {
 
 /// Returns a string that is equal for tables that one connection can serve.
 pub fn login(table: &ConnectorSpec) -> String {
-    [URL, "username", TRIGGERS].map(|key| table.text(key).unwrap_or_default()).join("\n")
+    [URL, "username", TRIGGERS, FOREIGN_KEYS].map(|key| table.text(key).unwrap_or_default()).join("\n")
 }
 
 async fn describe(table: &ConnectorSpec) -> Result<TableDescription> {

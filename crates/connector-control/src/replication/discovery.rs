@@ -10,7 +10,7 @@ use weir_database_client::{ConnectionSettings, Dialect, Session, TableName};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
-use super::types::{filtered_column, is_user_type, limit_row_size, replicated_column};
+use super::types::{counted_column, filtered_column, is_user_type, limit_row_size, replicated_column};
 use super::user_types;
 use crate::jdbc::staging;
 use crate::{blocking, bounds, secrets};
@@ -183,7 +183,13 @@ pub async fn discover(
             }
             let replicated = replicated_column(column, is_key, discovery.target);
             let is_filtered = filters.iter().any(|filter| filter.words.contains(&column.name.to_lowercase()));
-            table.columns.push(if is_filtered { filtered_column(column, replicated) } else { replicated });
+            table.columns.push(if is_filtered {
+                filtered_column(column, replicated)
+            } else if table.key.is_empty() {
+                counted_column(column, replicated, discovery.target)
+            } else {
+                replicated
+            });
         }
         let names = description.columns.iter().map(|column| column.name.clone());
         table.omitted = Some(names.filter(|name| table.column(name).is_none()).collect());

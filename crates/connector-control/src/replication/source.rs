@@ -22,6 +22,12 @@ pub(super) async fn check_readable(source: &mut Session, table: &ReplicatedTable
     }
 }
 
+/// Returns the replicated columns that accept NULL.
+pub(super) async fn nullable_columns(source: &mut Session, table: &ReplicatedTable) -> Result<Vec<String>> {
+    let columns = source.describe(&TableName::new(&table.schema, &table.name)).await?.columns.into_iter();
+    Ok(columns.filter(|it| it.is_nullable && table.column(&it.name).is_some()).map(|it| it.name).collect())
+}
+
 pub(super) async fn has_rows(source: &mut Session, table: &ReplicatedTable) -> Result<bool> {
     let name = source.dialect().quote_table(&TableName::new(&table.schema, &table.name));
     Ok(!source.strings(&format!("SELECT '' FROM {name} LIMIT 1")).await?.is_empty())

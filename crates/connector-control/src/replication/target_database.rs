@@ -2,16 +2,17 @@
 
 use async_trait::async_trait;
 use weir_connector_kinds::replication::{
-    ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior,
+    ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior, source_dialect,
 };
-use weir_database_client::{Dialect, Session, TableDescription, TableName};
+use weir_database_client::{ColumnDescription, Dialect, Session, TableDescription, TableName, ValueType};
 use weir_types::graph::ConnectorSpec;
 use weir_types::ids::truncated;
 use weir_types::{Code, Error, Result};
 
+use super::column_changes::{self, ColumnChange};
 use super::ownership::OwnerMarks;
 use super::target_system::TargetSystem;
-use super::types::{can_hold, definition, described, is_user_type, postgres_type};
+use super::types::{can_hold, definition, described, drops_fractions, is_user_type, postgres_type};
 use super::user_types;
 use crate::jdbc::counted_rows;
 
@@ -34,6 +35,7 @@ pub(super) struct TargetDatabase {
     marks: OwnerMarks,
     /// Whether the source is in the same database. A column of one of its types would then block its `DROP TYPE`.
     shares_types: bool,
+    is_between_mysql: bool,
     warnings: Vec<String>,
 }
 
@@ -54,6 +56,7 @@ impl TargetDatabase {
             collation,
             marks: OwnerMarks::of(source),
             shares_types: false,
+            is_between_mysql: dialect == Dialect::MySql && source_dialect(source)?.0 == dialect,
             warnings: Vec::new(),
         })
     }
@@ -144,14 +147,48 @@ impl TargetDatabase {
         self.session.execute(&self.marks.marked_creation(dialect, table, name, &create)).await
     }
 
-    async fn widen(&mut self, table: &str, column: &ReplicatedColumn, is_key: bool) -> Result<()> {
-        let change = match self.dialect {
-            Dialect::Postgres => {
-                format!("ALTER COLUMN {} TYPE {}", self.dialect.quote(&column.name), column.target_type)
-            }
-            Dialect::MySql => format!("MODIFY COLUMN {}", definition(self.dialect, column, is_key, &self.collation)),
-        };
-        self.try_execute(&format!("ALTER TABLE {table} {change}")).await.map(drop)
+    /// Adapts the existing column `found` to a column of the source. Returns `false` if it has been set aside instead.
+    async fn adapt_column(
+        &mut self,
+        (table, existing): (&ReplicatedTable, &TableDescription),
+        (column, found): (&ReplicatedColumn, &ColumnDescription),
+        retired: Option<&RetiredObject>,
+        is_written: bool,
+    ) -> Result<bool> {
+        let mut wanted = described(self.dialect, column);
+        let name = self.dialect.quote_table(&existing.name);
+        if found.type_name == wanted.type_name {
+            return Ok(true);
+        }
+        let is_owned = self.owns(table, &name).await?;
+        if self.is_between_mysql && !is_owned {
+            // Weir's own types would replace those of a dump, such as ENUM.
+            wanted = ColumnDescription::new(self.dialect, &column.name, &column.source_type);
+        }
+        if can_hold(found, &wanted) {
+            return Ok(true);
+        }
+        if can_hold(&wanted, found) {
+            let change = ColumnChange::Type(&wanted.type_name);
+            let statement = column_changes::statement(&mut self.session, &name, found, change).await?;
+            return self.try_execute(&statement).await.map(|_| true);
+        }
+        // An abandoned plan or an earlier job has added the column with the type that the source had then.
+        let is_chosen =
+            is_user_type(found) || (found.value_type == ValueType::Other && wanted.value_type == ValueType::Text);
+        let outdated = (is_owned && !is_written && !is_chosen && !table.key.contains(&column.name))
+            .then(|| RetiredObject { target: name, column: Some(column.name.clone()), droppable: None, renamed: None });
+        if let Some(retired) = retired.or(outdated.as_ref()) {
+            return self.set_aside(existing, retired).await.map(|()| false);
+        }
+        // Without a key, different rows could become equal, and the deletion of one would delete both.
+        if (table.key.is_empty() && !is_user_type(found)) || drops_fractions(found, &wanted) {
+            let message = format!("column {} has the type {}, which changes values", column.name, found.type_name);
+            return Err(Error::new(Code::FailedPrecondition, message)
+                .with_hint(format!("Give the target's column the type {}.", wanted.type_name)));
+        }
+        // The owner of the target has chosen this type, and the sink checks whether it can write it.
+        Ok(true)
     }
 
     /// Frees the name of a retired table or column, and keeps its data unless the behaviour drops it.
@@ -286,16 +323,9 @@ impl TargetSystem for TargetDatabase {
     async fn make_optional(&mut self, table: &str, column: &str) -> Result<()> {
         let existing = self.describe(table).await?;
         let found = existing.as_ref().and_then(|existing| existing.column(column).ok());
-        let Some(found) = found.filter(|found| !found.is_nullable && !found.has_default) else { return Ok(()) };
-        let name = self.dialect.quote(&found.name);
-        let change = match self.dialect {
-            Dialect::Postgres => format!("ALTER COLUMN {name} DROP NOT NULL"),
-            Dialect::MySql => {
-                let collation = found.collation.as_ref().map(|name| format!("COLLATE {name}")).unwrap_or_default();
-                format!("MODIFY COLUMN {name} {} {collation} NULL", found.type_name)
-            }
-        };
-        self.session.execute(&format!("ALTER TABLE {table} {change}")).await
+        let Some(found) = found.filter(|found| !found.is_nullable && !found.is_auto_increment) else { return Ok(()) };
+        let statement = column_changes::statement(&mut self.session, table, found, ColumnChange::Nullable).await?;
+        self.session.execute(&statement).await
     }
 
     async fn has_any_row(&mut self, name: &str) -> Result<bool> {
@@ -393,7 +423,13 @@ impl TargetSystem for TargetDatabase {
         Ok(retired.column.is_some() || (has_key && key_types(old) == key_types(table)))
     }
 
-    async fn prepare(&mut self, table: &ReplicatedTable, name: &str, returning: &[RetiredObject]) -> Result<()> {
+    async fn prepare(
+        &mut self,
+        table: &ReplicatedTable,
+        name: &str,
+        written: Option<&ReplicatedTable>,
+        returning: &[RetiredObject],
+    ) -> Result<()> {
         let Some(existing) = self.describe(name).await? else { return self.create(table, name).await };
         // An earlier attempt has created the target, and the source has changed the key since.
         if existing.primary_key != table.key && self.owns(table, name).await? && !self.has_rows(&existing).await? {
@@ -409,31 +445,18 @@ impl TargetSystem for TargetDatabase {
         }
         for column in table.columns.iter().filter(|_| self.behavior != SchemaChangeBehavior::Ignore).collect::<Vec<_>>()
         {
-            let is_key = table.key.contains(&column.name);
-            let wanted = described(self.dialect, column);
             // In PostgreSQL, a column that differs in case is another one.
             let found = existing
                 .column(&column.name)
                 .ok()
                 .filter(|found| found.name == column.name || table.column(&found.name).is_none());
-            match found {
-                Some(found) if can_hold(found, &wanted) => continue,
-                Some(found) if can_hold(&wanted, found) => {
-                    self.widen(name, &ReplicatedColumn { name: found.name.clone(), ..column.clone() }, is_key).await?;
-                    continue;
-                }
-                Some(found_column) => match retired(Some(&column.name)) {
-                    Some(retired) => self.set_aside(&existing, retired).await?,
-                    // Different rows could become equal, and the deletion of one would delete both.
-                    None if table.key.is_empty() && !is_user_type(found_column) => {
-                        let message = format!("the table has no key, and column {} has another type", column.name);
-                        return Err(Error::new(Code::FailedPrecondition, message)
-                            .with_hint(format!("Give the target's column the type {}.", column.target_type)));
-                    }
-                    // The owner of the target has chosen this type, and the sink checks whether it can write it.
-                    None => continue,
-                },
-                None => {}
+            let is_written = written.is_some_and(|old| old.column(&column.name).is_some());
+            if let Some(found) = found
+                && self
+                    .adapt_column((table, &existing), (column, found), retired(Some(&column.name)), is_written)
+                    .await?
+            {
+                continue;
             }
             let optional = ReplicatedTable { key: Vec::new(), ..table.clone() };
             let added = self.new_column(&optional, column, name).await?;

@@ -103,7 +103,13 @@ impl TargetSystem for TargetLake {
         .await
     }
 
-    async fn prepare(&mut self, table: &ReplicatedTable, name: &str, returning: &[RetiredObject]) -> Result<()> {
+    async fn prepare(
+        &mut self,
+        table: &ReplicatedTable,
+        name: &str,
+        _written: Option<&ReplicatedTable>,
+        returning: &[RetiredObject],
+    ) -> Result<()> {
         let has_returned = |column: Option<&str>| returning.iter().any(|retired| retired.is(name, column));
         let is_replaced = has_returned(None);
         let column = |column: &ReplicatedColumn| ReplicaColumn {

@@ -78,8 +78,15 @@ pub(super) trait TargetSystem: Send {
         Ok(false)
     }
 
-    /// Gives the target `name` the columns of a table. The `returning` objects have outdated rows.
-    async fn prepare(&mut self, table: &ReplicatedTable, name: &str, returning: &[RetiredObject]) -> Result<()>;
+    /// Gives the target `name` the columns of a table, which the job has last `written` in another form. The `returning`
+    /// objects have outdated rows.
+    async fn prepare(
+        &mut self,
+        table: &ReplicatedTable,
+        name: &str,
+        written: Option<&ReplicatedTable>,
+        returning: &[RetiredObject],
+    ) -> Result<()>;
 
     /// Empties the target `name` of a table without a key.
     async fn delete_rows(&mut self, _name: &str) -> Result<()> {

@@ -4,7 +4,7 @@
 //! empty table that Weir has created. Only a target that the job may prune is emptied, and only before a copy.
 
 use weir_connector_kinds::replication::{
-    EXISTING_ROWS, ExistingRows, ReplicatedTable, Replication, RetiredObject, TargetKind,
+    EXISTING_ROWS, ExistingRows, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior, TargetKind,
 };
 use weir_database_client::Session;
 use weir_types::graph::ConnectorSpec;
@@ -59,6 +59,12 @@ pub async fn prepare_targets(
         let prepared = async {
             source::check_readable(&mut source, table).await?;
             let is_new = namesake(running, table).is_none();
+            if namesake(parked, table).is_some() && plan.behavior != SchemaChangeBehavior::Ignore {
+                // The source may have dropped a NOT NULL that the target has inherited.
+                for column in source::nullable_columns(&mut source, table).await? {
+                    database.make_optional(&name, &column).await?;
+                }
+            }
             prepare_target(database.as_mut(), plan, (table, &name), written, is_new).await.map_err(|error| Error {
                 message: format!("could not prepare the target {name}: {}", error.message),
                 ..error
@@ -145,7 +151,7 @@ async fn prepare_target(
     if let Some(written) = written {
         database.release_user_types(name, written, table).await?;
     }
-    database.prepare(table, name, &returning).await?;
+    database.prepare(table, name, written, &returning).await?;
     database.add_labels(name, table).await?;
     if table.key.is_empty() {
         // The old rows lack the values of a new column, so the copy would add its rows to them.

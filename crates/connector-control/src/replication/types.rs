@@ -59,6 +59,18 @@ pub(super) fn filtered_column(column: &ColumnDescription, replicated: Replicated
     if has_exact_type { ReplicatedColumn { sql_type: column.sql_type(), ..replicated } } else { replicated }
 }
 
+/// Declares a column of a table without a key. The job groups its rows, which would turn `-0` into `0`, so floating-point numbers
+/// travel as text where the target tells the two apart.
+pub(super) fn counted_column(
+    column: &ColumnDescription,
+    replicated: ReplicatedColumn,
+    target: TargetKind,
+) -> ReplicatedColumn {
+    let is_text = matches!(column.value_type, ValueType::Float | ValueType::Double)
+        && target == TargetKind::Database(Dialect::Postgres);
+    if is_text { ReplicatedColumn { sql_type: "STRING".to_owned(), ..replicated } } else { replicated }
+}
+
 /// Returns whether a column has a type that another PostgreSQL database may lack.
 pub(super) fn is_user_type(column: &ColumnDescription) -> bool {
     column.type_oid >= FIRST_USER_OID
@@ -155,7 +167,9 @@ pub(super) fn described(dialect: Dialect, column: &ReplicatedColumn) -> ColumnDe
 /// Returns whether the column `wide` of a target can store every value of the column `narrow` unchanged.
 pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> bool {
     use ValueType::{Bytes, Decimal, Double, Float, Instant, Integer, Other, Text, Time, Timestamp};
-    let capacity = |column: &ColumnDescription| column.length().unwrap_or(u64::MAX);
+    let is_padded = |column: &ColumnDescription| {
+        ["character(", "char(", "binary("].iter().any(|name| column.type_name.starts_with(name))
+    };
     match (&wide.value_type, &narrow.value_type) {
         _ if wide.type_name == narrow.type_name => true,
         (Integer(_), Integer(_)) if wide.type_name.contains("unsigned") && !narrow.type_name.contains("unsigned") => {
@@ -169,12 +183,33 @@ pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> 
             scale >= fraction && precision.saturating_sub(*scale) >= digits.saturating_sub(*fraction)
         }
         (Double, Float) | (Decimal(None), Decimal(_)) => true,
-        (Text, Text) | (Bytes, Bytes) => capacity(wide) >= capacity(narrow),
+        (Text, Text) | (Bytes, Bytes) => capacity(wide) >= capacity(narrow) && (is_padded(narrow) || !is_padded(wide)),
         // MariaDB reports a JSON column as text.
         (Text, Other) => wide.dialect == Dialect::MySql && wide.length().is_none(),
+        // An ENUM or a SET has gained labels.
+        (Other, Other) if wide.dialect == Dialect::MySql => {
+            narrow.type_name.strip_suffix("')").is_some_and(|labels| wide.type_name.starts_with(&format!("{labels}',")))
+        }
         (Other | ValueType::Array(_), _) => false,
         (wide, narrow) => wide == narrow,
     }
+}
+
+/// Returns the length up to which every string fits into a column.
+fn capacity(column: &ColumnDescription) -> u64 {
+    let bytes_per_unit = if column.value_type == ValueType::Text { 4 } else { 1 };
+    match (column.dialect, column.type_name.as_str()) {
+        (Dialect::MySql, "tinytext" | "tinyblob") => 255 / bytes_per_unit,
+        (Dialect::MySql, "text" | "blob") => 65_535 / bytes_per_unit,
+        (Dialect::MySql, "mediumtext" | "mediumblob") => 16_777_215 / bytes_per_unit,
+        _ => column.length().unwrap_or(u64::MAX),
+    }
+}
+
+/// Returns whether a target's column would round the values of another to integers, which MySQL does without an error.
+pub(super) fn drops_fractions(target: &ColumnDescription, source: &ColumnDescription) -> bool {
+    use ValueType::{Decimal, Double, Float, Integer};
+    matches!((&target.value_type, &source.value_type), (Integer(_), Float | Double | Decimal(None | Some((_, 1..)))))
 }
 
 #[cfg(test)]
@@ -206,9 +241,12 @@ mod tests {
     #[test]
     fn only_a_wider_type_holds_another() {
         let column = |type_name| ColumnDescription::new(Dialect::Postgres, "c", type_name);
-        for (wide, narrow) in
-            [("bigint", "integer"), ("text", "character varying(9)"), ("numeric(9,3)", "numeric(8,2)")]
-        {
+        for (wide, narrow) in [
+            ("bigint", "integer"),
+            ("text", "character varying(9)"),
+            ("numeric(9,3)", "numeric(8,2)"),
+            ("character varying(9)", "character(9)"),
+        ] {
             assert!(can_hold(&column(wide), &column(narrow)) && !can_hold(&column(narrow), &column(wide)), "{wide}");
         }
         for (one, other) in

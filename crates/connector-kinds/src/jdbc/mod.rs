@@ -79,6 +79,10 @@ pub const POOL_SIZE: &str = "connection.pool.size";
 pub const TRIGGERS: &str = "sink.triggers";
 /// The value of [`TRIGGERS`] with which the sink writes as a replica.
 pub const SKIP_TRIGGERS: &str = "skip";
+/// The option that decides whether MySQL checks the foreign keys for the writes of a sink, and runs their actions.
+pub const FOREIGN_KEYS: &str = "sink.foreign-keys";
+/// The value of [`FOREIGN_KEYS`] with which it does neither.
+pub const IGNORE_FOREIGN_KEYS: &str = "ignore";
 /// The name of the split of an unpartitioned scan.
 pub const WHOLE_TABLE: &str = "all";
 
@@ -150,6 +154,12 @@ const OPTIONS: &[OptionSpec] = &[
     OptionSpec::optional(SINK_RETRIES, OptionKind::Integer, "how often a failed write is repeated").affects(Operation),
     OptionSpec::optional(TRIGGERS, OptionKind::Choice(&["fire", SKIP_TRIGGERS]), "whether writes fire triggers")
         .affects(Operation),
+    OptionSpec::optional(
+        FOREIGN_KEYS,
+        OptionKind::Choice(&["check", IGNORE_FOREIGN_KEYS]),
+        "whether MySQL applies foreign keys",
+    )
+    .affects(Operation),
     OptionSpec::optional(SINK_PARALLELISM, OptionKind::Integer, "the maximum number of writing subtasks")
         .affects(Operation),
     OptionSpec::optional(
@@ -246,6 +256,10 @@ impl Connector for Jdbc {
         if url.dialect != Dialect::Postgres && table.text(TRIGGERS) == Some(SKIP_TRIGGERS) {
             return Err(of(TRIGGERS)(Error::invalid("only PostgreSQL can skip triggers")));
         }
+        if url.dialect != Dialect::MySql && table.text(FOREIGN_KEYS) == Some(IGNORE_FOREIGN_KEYS) {
+            let error = Error::invalid("PostgreSQL ignores foreign keys only together with triggers");
+            return Err(of(FOREIGN_KEYS)(error.with_hint(format!("Write '{TRIGGERS}' = '{SKIP_TRIGGERS}'."))));
+        }
         if subquery(table).is_none() {
             table.required(TABLE_NAME).and_then(|name| url.dialect.parse_table(name)).map_err(of(TABLE_NAME))?;
         }
@@ -263,6 +277,11 @@ impl Connector for Jdbc {
         }
         Ok(())
     }
+}
+
+/// Returns whether a sink writes as a replica, for which the database neither checks foreign keys nor runs their actions.
+pub fn ignores_foreign_keys(table: &ConnectorSpec) -> bool {
+    table.text(TRIGGERS) == Some(SKIP_TRIGGERS) || table.text(FOREIGN_KEYS) == Some(IGNORE_FOREIGN_KEYS)
 }
 
 /// Returns the value of `table-name` if it is a subquery with an alias.

@@ -1,6 +1,7 @@
 //! Reduces buffered rows to one change for each key, and turns them into statements.
 //!
-//! Deletes precede upserts, so that they release the values of unique keys. A delete matches only its own spelling of a key.
+//! Deletes usually precede upserts, so that they release the values of unique keys.
+//! A delete matches only its own spelling of a key.
 
 use std::sync::Arc;
 
@@ -33,6 +34,9 @@ pub(super) enum Order {
 pub(super) enum Method {
     /// The net changes, in as few statements as possible.
     Bulk,
+    /// The net changes by arrival, with the deletes at the end. In a table that references itself, an earlier delete would
+    /// cascade to the rows that have moved to another parent.
+    DeletesLast,
     /// The net changes by arrival, with at most `rows_max` rows in each INSERT.
     Ordered { conflict: Conflict, rows_max: usize },
     /// All changes by arrival. Two rows can exchange their values of another unique key only through an intermediate one.
@@ -65,6 +69,11 @@ impl Method {
             }
             Self::Ordered { conflict, rows_max } => {
                 ChangeSet::new(target, batch, Order::Arrival)?.statements(conflict, response, *rows_max)
+            }
+            Self::DeletesLast => {
+                let changes = ChangeSet::new(target, batch, Order::Arrival)?;
+                [changes.upsert_statements(&target.conflict, response, usize::MAX), changes.delete_statements()]
+                    .concat()
             }
             Self::Unreduced => unreduced_statements(target, batch, response)?,
         };
@@ -137,20 +146,24 @@ impl<'a> ChangeSet<'a> {
 
     /// Returns the statements that apply the changes, with at most `rows_max` rows in each INSERT.
     fn statements(&self, conflict: &Conflict, response: OtherSpelling, rows_max: usize) -> Vec<String> {
-        let Target { dialect, name, .. } = self.target;
-        let key = self.target.key_columns();
-        let mut statements = self.delete_statements(&key);
-        let StatementFrame { head, tail } =
-            StatementFrame::with_spellings(*dialect, name, &self.upserts.names, conflict, &key, response);
-        statements.extend(self.upserts.statements(&(head + "VALUES "), &tail, rows_max, |_| {}));
+        let mut statements = self.delete_statements();
+        statements.extend(self.upsert_statements(conflict, response, rows_max));
         statements
     }
 
-    fn delete_statements(&self, key: &[&ColumnDescription]) -> Vec<String> {
+    fn upsert_statements(&self, conflict: &Conflict, response: OtherSpelling, rows_max: usize) -> Vec<String> {
+        let Target { dialect, name, .. } = self.target;
+        let key = self.target.key_columns();
+        let StatementFrame { head, tail } =
+            StatementFrame::with_spellings(*dialect, name, &self.upserts.names, conflict, &key, response);
+        self.upserts.statements(&(head + "VALUES "), &tail, rows_max, |_| {})
+    }
+
+    fn delete_statements(&self) -> Vec<String> {
         let Target { dialect, name, .. } = self.target;
         let table = dialect.quote_table(name);
         let indexed = dialect.quote_list(&self.deletes.names);
-        let exact = spelling::exact_list(key);
+        let exact = spelling::exact_list(&self.target.key_columns());
         let statement = |keys: String| {
             let delete = format!("DELETE FROM {table} WHERE ({indexed}) IN {keys}");
             if exact == indexed { delete } else { format!("{delete} AND ({exact}) IN {keys}") }

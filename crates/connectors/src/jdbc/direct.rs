@@ -3,26 +3,30 @@
 use tokio::time::Instant;
 use weir_connector_control::jdbc::spelling::{self, OtherSpelling};
 use weir_connector_control::jdbc::target::Target;
+use weir_connector_kinds::jdbc::ignores_foreign_keys;
 use weir_dataflow::delivery::Retractions;
-use weir_dataflow::element::Batch;
+use weir_dataflow::element::{Batch, RowOp};
 use weir_dataflow::sink::SinkContext;
 use weir_types::{Code, Error, Result};
 
 use super::bisection::Bisection;
 use super::changes::Method;
 use super::column_types::ColumnTypes;
-use super::link::{LeasedTransaction, Link, Transaction};
+use super::link::{ForeignKeysRequest, LeasedTransaction, Link, Transaction};
 use crate::deferred_deletes::DeferredDeletes;
 
 pub(super) struct DirectWriter {
     context: SinkContext,
     target: Target,
     deferred: Option<DeferredDeletes>,
+    /// Whether the database applies a foreign key from the table to itself. Only a delete makes it necessary to ask.
+    references_itself: Option<bool>,
 }
 
 impl DirectWriter {
     pub(super) fn new(context: &SinkContext, target: Target) -> Self {
-        Self { context: context.clone(), target, deferred: DeferredDeletes::of(context) }
+        let references_itself = ignores_foreign_keys(&context.spec.connector).then_some(false);
+        Self { context: context.clone(), target, deferred: DeferredDeletes::of(context), references_itself }
     }
 
     /// Returns when [`DirectWriter::write_deferred`] must be called, unless a barrier comes first.
@@ -31,6 +35,12 @@ impl DirectWriter {
     }
 
     pub(super) async fn write(&mut self, link: &mut Link, mut batch: Batch) -> Result<()> {
+        if self.references_itself.is_none()
+            && batch.ops.as_ref().is_some_and(|ops| ops.contains(&(RowOp::Delete as u8)))
+        {
+            let keys = link.run(&mut ForeignKeysRequest(&self.target.name)).await?;
+            self.references_itself = Some(keys.iter().any(|key| key.parent == self.target.name));
+        }
         if let Some(deferred) = &mut self.deferred {
             batch = deferred.absorb(&batch)?;
         }
@@ -76,9 +86,11 @@ impl DirectWriter {
             return Ok(());
         }
         let statements = |method: Method| method.statements(&self.target, batch, OtherSpelling::Reject);
-        let first = self.commit(link, &statements(Method::Bulk)?).await;
+        let references_itself = self.references_itself == Some(true);
+        let usual = if references_itself { Method::DeletesLast } else { Method::Bulk };
+        let first = self.commit(link, &statements(usual)?).await;
         if is_conflict(&first) {
-            for method in Method::fallbacks(&self.target) {
+            for method in if references_itself { vec![Method::Unreduced] } else { Method::fallbacks(&self.target) } {
                 let result = self.commit(link, &statements(method)?).await;
                 if !is_conflict(&result) {
                     return result;

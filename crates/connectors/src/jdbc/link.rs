@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::jdbc::{LOCK_TIMEOUT, RETRY_TIMEOUT, STATEMENT_TIMEOUT};
-use weir_database_client::{ConnectionSettings, Session, TableDescription};
+use weir_database_client::{ConnectionSettings, ForeignKey, Session, TableDescription, TableName, foreign_keys};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_dataflow::write_lease::WriteLease;
 use weir_net::outbound::jittered;
@@ -47,6 +47,18 @@ impl Request for DescribeRequest<'_> {
 
     async fn send(&mut self, session: &mut Session) -> Result<TableDescription> {
         session.describe_declared(self.0).await
+    }
+}
+
+/// Requests the foreign keys of a table.
+pub(super) struct ForeignKeysRequest<'a>(pub(super) &'a TableName);
+
+#[async_trait]
+impl Request for ForeignKeysRequest<'_> {
+    type Response = Vec<ForeignKey>;
+
+    async fn send(&mut self, session: &mut Session) -> Result<Vec<ForeignKey>> {
+        foreign_keys(session, self.0).await
     }
 }
 

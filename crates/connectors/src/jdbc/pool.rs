@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use weir_connector_kinds::jdbc::{LOCK_TIMEOUT, POOL_SIZE, STATEMENT_TIMEOUT, TRIGGERS, URL};
+use weir_connector_kinds::jdbc::{FOREIGN_KEYS, LOCK_TIMEOUT, POOL_SIZE, STATEMENT_TIMEOUT, TRIGGERS, URL};
 use weir_database_client::Session;
 use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
@@ -25,7 +25,8 @@ impl SessionPool {
         if size == 0 {
             return Ok(None);
         }
-        let settings = [URL, "username", "password", STATEMENT_TIMEOUT, LOCK_TIMEOUT, TRIGGERS, POOL_SIZE];
+        let settings =
+            [URL, "username", "password", STATEMENT_TIMEOUT, LOCK_TIMEOUT, TRIGGERS, FOREIGN_KEYS, POOL_SIZE];
         let mut key = settings.map(|key| table.text(key).unwrap_or_default().to_owned()).to_vec();
         key.push(scope);
         let mut pools = POOLS.lock();

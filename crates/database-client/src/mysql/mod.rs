@@ -43,7 +43,7 @@ async fn open(settings: &ConnectionSettings) -> Result<Conn> {
         .user(Some(&settings.user))
         .pass(settings.password.as_ref())
         .db_name(settings.database.as_ref())
-        .init(vec![SETUP]);
+        .init([SETUP].into_iter().chain(settings.is_replica.then_some("SET foreign_key_checks = 0")).collect());
     let tls = tls_options(settings).await?;
     let connected = match Conn::new(options.clone().ssl_opts(tls)).await {
         Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer)) if settings.tls == TlsMode::Prefer => {

@@ -38,7 +38,7 @@ impl StatelessClient {
         // The server decodes a message before it runs any `SET`. Poolers keep track of this startup parameter.
         let connection =
             WireConnection::start(open_stream(settings, None).await?, settings, &[CLIENT_ENCODING]).await?;
-        let role = settings.skips_triggers.then_some(("session_replication_role", "replica"));
+        let role = settings.is_replica.then_some(("session_replication_role", "replica"));
         let parameters =
             SESSION_SETTINGS.into_iter().chain(role).map(|(name, value)| (name, value.to_owned())).collect();
         Ok(Self { connection, parameters, search_path: settings.search_path.clone(), state: State::Idle })

@@ -5,7 +5,7 @@ use weir_integration_tests::cluster::Cluster;
 use weir_testkit::database::{DatabaseServer, Product};
 
 use super::Site;
-use super::databases::statement;
+use super::databases::{await_equal, copy_in, statement};
 use crate::support::capture::{becomes, sink_options};
 use crate::support::submit;
 
@@ -36,8 +36,10 @@ fn an_application_moves_to_its_target(from: Product, to: Product) {
         becomes(rows, || target.try_sql("SELECT COUNT(*) FROM users; SELECT COUNT(*) FROM orders").unwrap_or_default());
     };
     await_rows(["1", "1"]);
+    // PostgreSQL has no counterpart of MariaDB's collation, which ignores letter case.
+    let consent = site.either(&[][..], &["--allow-differences"][..]);
     let objects = |flags: &[&str], outcome: &str| {
-        let reply = site.cluster.weir_json(&[&["cutover", job], flags].concat());
+        let reply = site.cluster.weir_json(&[&["cutover", job], flags, consent].concat());
         let steps = reply["steps"].as_array().expect("steps").iter().filter(|step| step["outcome"] == outcome);
         steps.map(|step| step["object"].clone()).collect::<Vec<Value>>()
     };
@@ -45,6 +47,10 @@ fn an_application_moves_to_its_target(from: Product, to: Product) {
     let rejection = site.cluster.weir(&["cutover", job]).stderr;
     assert!(rejection.contains("differ from their targets: shop.orders"), "{rejection}");
     target.sql("UPDATE orders SET owner = 1");
+    if from == Product::MariaDb {
+        let ran = site.cluster.weir(&["cutover", job, "--plan"]);
+        assert!(ran.code != 0 && ran.stdout.contains("the source compares column email as "), "{}", ran.stdout);
+    }
     let is_native = (from, to) == (Product::Postgres, Product::Postgres);
     let planned = objects(&["--plan"], "planned");
     assert_eq!(planned.len(), if is_native { 8 } else { 5 }, "{planned:?}");
@@ -88,4 +94,44 @@ fn an_application_moves_from_postgres_to_mariadb() {
 #[test]
 fn an_application_moves_from_mariadb_to_postgres() {
     an_application_moves_to_its_target(Product::MariaDb, Product::Postgres);
+}
+
+/// Replicates `shop` into `copy`, whose table `t` then has one row.
+fn replicated(site: &Site, definitions: &str) -> String {
+    site.server.sql(&format!("CREATE SCHEMA shop; {definitions}"));
+    let job = submit(&site.cluster, &statement(site, "", &copy_in(&site.server)), &[]);
+    await_equal(site, &job, "SELECT id FROM #.t");
+    job
+}
+
+#[test]
+fn postgres_collations_and_exclusion_constraints_are_copied() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let job = &replicated(
+        site,
+        "CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+         CREATE TABLE shop.t (id INT PRIMARY KEY, code INT NOT NULL UNIQUE, email TEXT COLLATE caseless UNIQUE, stay INT4RANGE,
+             EXCLUDE USING gist (stay WITH &&));
+         ALTER TABLE shop.t REPLICA IDENTITY USING INDEX t_code_key; INSERT INTO shop.t VALUES (1, 1, 'a', '[1,5)')",
+    );
+    site.cluster.weir_json(&["cutover", job]);
+    assert_eq!(site.cluster.weir_json(&["cutover", job, "--plan"])["steps"], serde_json::json!([]));
+    for row in ["1, 2, 'b', NULL", "2, 1, 'b', NULL", "2, 2, 'A', NULL", "2, 2, 'b', '[4,6)'"] {
+        assert!(site.server.try_sql(&format!("INSERT INTO copy.t VALUES ({row})")).is_err(), "{row}");
+    }
+    site.server.sql("INSERT INTO copy.t VALUES (2, 2, 'b', '[5,6)')");
+}
+
+#[test]
+fn mariadb_collations_are_copied() {
+    let Some(site) = &Site::start(Product::MariaDb) else { return };
+    let job = &replicated(
+        site,
+        "CREATE TABLE shop.t (id VARCHAR(9) PRIMARY KEY, email VARCHAR(9) UNIQUE); INSERT INTO shop.t VALUES ('k', 'a')",
+    );
+    site.cluster.weir_json(&["cutover", job]);
+    for row in ["'K', 'b'", "'l', 'A'"] {
+        assert!(site.server.try_sql(&format!("INSERT INTO copy.t VALUES ({row})")).is_err(), "{row}");
+    }
+    site.server.sql("INSERT INTO copy.t VALUES ('l', 'b')");
 }

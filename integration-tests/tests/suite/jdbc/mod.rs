@@ -5,6 +5,7 @@ mod constraints;
 mod cutover;
 mod databases;
 mod debezium_events;
+mod dumped_targets;
 mod keyless;
 mod migrations;
 mod misfits;

@@ -414,11 +414,20 @@ struct CutoverRequest {
     /// Do not compare the rows of the targets with those of the source.
     #[serde(default)]
     skip_comparison: bool,
+    /// Accept unique constraints that the target enforces differently, or not at all.
+    #[serde(default)]
+    allow_differences: bool,
 }
 
 async fn cut_over(call: ApiCall, scope: NameScope, body: CutoverRequest) -> Result<Json<Cutover>> {
-    let CutoverRequest { plan_only, skip_comparison } = body;
-    let request = pb::CutOverRequest { job: call.path("job"), namespace: scope.namespace, plan_only, skip_comparison };
+    let CutoverRequest { plan_only, skip_comparison, allow_differences } = body;
+    let request = pb::CutOverRequest {
+        job: call.path("job"),
+        namespace: scope.namespace,
+        plan_only,
+        skip_comparison,
+        allow_differences,
+    };
     Ok(Json(Cutover::from(&rpc!(call.cut_over(request))?)))
 }
 

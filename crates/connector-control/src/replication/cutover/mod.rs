@@ -2,6 +2,7 @@
 //!
 //! Every step starts from the target as it is, so a cutover can be repeated. Nothing is dropped, and no sequence goes back.
 
+mod collations;
 mod generated_columns;
 mod indexes;
 mod sequences;
@@ -13,11 +14,21 @@ use weir_database_client::{Dialect, Session, TableDescription, TableName};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
+use self::collations::Equalities;
 use super::discovery;
 use super::evolution::{Constraints, evolve};
 
 /// A long query in the target must not make all others queue behind a statement.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The choices of the user.
+#[derive(Clone, Copy, Debug)]
+pub struct CutoverOptions {
+    /// Whether the statements are only returned.
+    pub is_plan_only: bool,
+    /// Whether the target may accept or reject other rows than a constraint of the source does.
+    pub allows_differences: bool,
+}
 
 /// The change of one index or sequence.
 #[derive(Debug)]
@@ -43,7 +54,9 @@ struct Cutover<'a> {
     plan: &'a Replication,
     source: Session,
     target: Session,
-    is_plan_only: bool,
+    options: CutoverOptions,
+    /// The rules of the source and of the target.
+    equalities: [Equalities; 2],
     steps: Vec<CutoverStep>,
 }
 
@@ -55,7 +68,7 @@ struct Cutover<'a> {
 pub async fn cut_over(
     (source, target): (&ConnectorSpec, &ConnectorSpec),
     plan: &Replication,
-    is_plan_only: bool,
+    options: CutoverOptions,
 ) -> Result<Vec<CutoverStep>> {
     check_targets(plan)?;
     let mut source = discovery::connect(source).await?;
@@ -67,9 +80,11 @@ pub async fn cut_over(
         let described = source.describe(&TableName::new(&table.schema, &table.name)).await?;
         pairs.push(TablePair { table, source: described, target: target.describe(&name).await? });
     }
-    let mut cutover = Cutover { plan, source, target, is_plan_only, steps: Vec::new() };
+    let equalities = [Equalities::of(&mut source).await?, Equalities::of(&mut target).await?];
+    let mut cutover = Cutover { plan, source, target, options, equalities, steps: Vec::new() };
     // MySQL can only number a column that has an index.
-    for pair in &pairs {
+    for pair in &mut pairs {
+        cutover.copy_collations(pair).await?;
         cutover.copy_generated_columns(pair).await?;
         cutover.copy_indexes(pair).await?;
     }
@@ -127,7 +142,7 @@ impl Cutover<'_> {
             Ok(statements) => (statements, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        if !self.is_plan_only && error.is_none() {
+        if !self.options.is_plan_only && error.is_none() {
             error = self.execute(&statements).await.err();
         }
         if let Some(lost) = error.as_ref().filter(|error| error.code == Code::Unavailable) {
