@@ -469,7 +469,7 @@ pub(crate) async fn new_job(planner: &Planner, order: JobOrder) -> Result<(NewJo
     let home = if graph.has_streams() { store.identity().await? } else { None };
     let store = &store.only(home.as_ref())?;
     let snapshot = restoring.as_ref().map(|(_, held)| held.manifest.operators.as_slice());
-    planned.warnings.extend(checks::couple_related_sinks(store, &mut graph).await);
+    planned.warnings.extend(checks::adapt_to_tables(store, &mut graph).await);
     let hinted = |error, graph: &JobGraph| replications::with_resync_hint(error, graph, predecessor.as_ref());
     planned.warnings.extend(checks::check_tables(store, &graph).await.map_err(|error| hinted(error, &graph))?);
     output::check_new(store, &graph, snapshot.is_some()).await?;

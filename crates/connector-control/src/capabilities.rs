@@ -110,6 +110,12 @@ pub trait TableChecker: Send + Sync {
     /// Checks the table of a sink whose rows have `schema`. It may return a warning.
     async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>>;
 
+    /// Returns the current [version](weir_types::connector::settings::SCHEMA_VERSION) of a table's columns, if they keep their
+    /// identity when they are renamed.
+    async fn schema_version(&self, _table: &ConnectorSpec) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Returns the indexes of the sinks whose tables reference each other, and that could share a
     /// [commit group](OutputCommitter::commit_group) if they were exactly-once.
     async fn related_sinks(&self, _sinks: &[&ConnectorSpec]) -> Result<Vec<usize>> {

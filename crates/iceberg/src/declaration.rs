@@ -4,11 +4,11 @@ use arrow::datatypes::{Field as ArrowField, Schema as ArrowSchema};
 use weir_connector_kinds::file_schema::FileSchema;
 use weir_connector_kinds::iceberg::{PartitionItem, Transform, option_of};
 use weir_types::connector::PARTITIONED_BY;
-use weir_types::connector::settings::OVERWRITE;
+use weir_types::connector::settings::{OVERWRITE, SCHEMA_VERSION};
 use weir_types::{Error, Result};
 
 use crate::columns::{Access, FieldMaker, fits, sql_type};
-use crate::metadata::{Field, Schema, TableMetadata};
+use crate::metadata::{Field, NAME_MAPPING, Schema, TableMetadata};
 use crate::{Table, unsupported};
 
 impl Table {
@@ -18,7 +18,7 @@ impl Table {
         let schema = metadata.schema();
         let (known, others): (Vec<_>, Vec<_>) = schema.fields.iter().partition(|field| field.of.is_supported());
         let column_of = |id: &i32| known.iter().find(|field| field.id == *id).map(|field| field.name.clone());
-        let is_shown = |key: &str| !key.starts_with("weir.") && key != "schema.name-mapping.default";
+        let is_shown = |key: &str| !key.starts_with("weir.") && key != NAME_MAPPING;
         let properties = metadata.properties.iter().filter(|(key, _)| is_shown(key));
         let partitioning = Vec::from_iter(partition_items(metadata).iter().map(ToString::to_string)).join(", ");
         let own = [("format-version", metadata.format_version.to_string()), (PARTITIONED_BY, partitioning)];
@@ -39,11 +39,27 @@ impl Table {
         }
     }
 
+    /// Identifies the current columns. A job that has this as its [`SCHEMA_VERSION`] keeps using them under their present names.
+    pub fn schema_version(&self) -> String {
+        self.version_of(self.metadata.schema())
+    }
+
+    fn version_of(&self, schema: &Schema) -> String {
+        format!("{} {}", self.uuid(), schema.schema_id)
+    }
+
+    /// Returns the schema to which the job's names of columns refer.
+    pub(crate) fn bound_schema(&self) -> &Schema {
+        let version = self.handle.options.text_setting(&SCHEMA_VERSION);
+        let bound = version.and_then(|version| self.metadata.schemas.iter().find(|it| self.version_of(it) == version));
+        bound.unwrap_or(self.metadata.schema())
+    }
+
     /// Returns the columns that a scan with the `declared` ones reads. With `allows_wider`, a column may have been widened
     /// since it was declared.
     pub(crate) fn read_fields(&self, declared: &ArrowSchema, allows_wider: bool) -> Result<Vec<Field>> {
-        let field = |column: &ArrowField| match self.column_for(self.metadata.schema(), column, Access::Read) {
-            Err(_) if allows_wider => self.column_for(self.metadata.schema(), column, Access::Write),
+        let field = |column: &ArrowField| match self.column_for(self.bound_schema(), column, Access::Read) {
+            Err(_) if allows_wider => self.column_for(self.bound_schema(), column, Access::Write),
             found => found,
         };
         declared.fields().iter().map(|column| field(column).cloned()).collect()
@@ -69,7 +85,7 @@ impl Table {
 
     /// Checks that rows with the `declared` columns can be written.
     pub(crate) fn check_writable(&self, declared: &ArrowSchema) -> Result<()> {
-        self.check_writable_with(self.metadata.schema(), declared)
+        self.check_writable_with(self.bound_schema(), declared)
     }
 
     /// Checks a sink before its job is submitted, which may still add columns. It may return a warning.
@@ -77,9 +93,9 @@ impl Table {
     /// # Errors
     /// `INVALID_ARGUMENT` or `UNSUPPORTED` if the table cannot be written.
     pub fn check_sink(&self, declared: &ArrowSchema) -> Result<Option<String>> {
-        let extended =
-            self.is_created_by_weir().then(|| crate::ddl::extended(&self.metadata, declared.fields())).transpose()?;
-        self.check_writable_with(extended.as_ref().unwrap_or(self.metadata.schema()), declared)?;
+        let may_grow = self.is_created_by_weir() && self.bound_schema() == self.metadata.schema();
+        let extended = may_grow.then(|| crate::ddl::extended(&self.metadata, declared.fields())).transpose()?;
+        self.check_writable_with(extended.as_ref().unwrap_or(self.bound_schema()), declared)?;
         let spec = self.metadata.spec(self.metadata.default_spec_id)?;
         let manifests = self.manifests(self.metadata.base(self.handle.branch()))?;
         let is_outdated =
@@ -107,9 +123,10 @@ impl Table {
             return Err(unsupported(what, "Write to another table."));
         }
         declared.fields().iter().try_for_each(|column| self.column_for(schema, column, Access::Write).map(drop))?;
-        let is_missing =
-            |it: &&Field| it.required && it.write_default.is_none() && declared.field_with_name(&it.name).is_err();
-        schema.fields.iter().find(is_missing).map_or(Ok(()), |field| {
+        let is_written =
+            |it: &Field| schema.field(it.id).is_some_and(|own| declared.field_with_name(&own.name).is_ok());
+        let is_missing = |it: &&Field| it.required && it.write_default.is_none() && !is_written(it);
+        self.metadata.schema().fields.iter().find(is_missing).map_or(Ok(()), |field| {
             Err(Error::invalid(format!("Iceberg table {} requires column {}", self.handle.name, field.name))
                 .with_hint(format!("Declare it as {}.", sql_type(field))))
         })

@@ -56,7 +56,9 @@ pub fn keep_input(handle: &TableHandle, holder: Holder<'_>, uid: &str, position:
         let age_ms = |snapshot: &Snapshot| now_ms().saturating_sub(snapshot.timestamp_ms).max(0);
         let is_close = metadata.head(&ref_name).is_some_and(|tagged| {
             let limit_ms = metadata.refs[&ref_name].max_ref_age_ms;
-            needed.timestamp_ms - tagged.timestamp_ms < JOB_TAG_LAG_MS
+            // A rollback takes the position back to a snapshot that the tag does not keep.
+            needed.sequence_number >= tagged.sequence_number
+                && needed.timestamp_ms - tagged.timestamp_ms < JOB_TAG_LAG_MS
                 && limit_ms.is_none_or(|limit_ms| limit_ms - age_ms(tagged) > JOB_TAG_AGE_MS_MAX / 2)
         });
         let target = SnapshotRef {

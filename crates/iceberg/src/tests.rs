@@ -12,7 +12,7 @@ use weir_connector_kinds::catalog::{CatalogChange, IfExists, TableDefinition};
 use weir_connector_kinds::iceberg::KIND;
 use weir_connector_kinds::row_group_filter::{self, Bound, ColumnRange};
 use weir_types::Code;
-use weir_types::connector::settings::REPLAY;
+use weir_types::connector::settings::REPLAY_ENDS;
 use weir_types::graph::{ConnectorSpec, SourceSpec};
 use weir_types::ids::{BarrierId, JobId};
 use weir_types::snapshot::SplitPosition;
@@ -23,6 +23,7 @@ use crate::commit::{self, Prepared};
 use crate::data::FileBuilder;
 use crate::maintenance::{compaction, maintain};
 use crate::manifest::{Content, Entry};
+use crate::metadata::{MAIN, SnapshotRef, Update};
 use crate::read::{Progress, Scan, splits};
 use crate::table::Change;
 use crate::tags::{self, Holder};
@@ -102,6 +103,19 @@ impl Fixture {
         assert_eq!(self.commit(&[staged]), [""; 0]);
     }
 
+    fn head(&self) -> i64 {
+        self.handle.load().unwrap().metadata.refs[MAIN].snapshot_id
+    }
+
+    /// Makes a snapshot the current one, as a rollback does.
+    fn move_head(&self, snapshot_id: i64) {
+        let update = |table: &Table| {
+            let target = SnapshotRef { snapshot_id, ..table.metadata.refs[MAIN].clone() };
+            Ok(vec![Update::SetSnapshotRef { ref_name: MAIN.to_owned(), target }].into())
+        };
+        self.handle.change(update).unwrap();
+    }
+
     fn splits(&self, options: &ConnectorSpec) -> Vec<SplitPosition> {
         splits(&TableHandle::new(options).unwrap().load().unwrap(), &[]).unwrap()
     }
@@ -112,6 +126,27 @@ impl Fixture {
         options: &ConnectorSpec,
         position: &mut SplitPosition,
         counts: &mut Counts,
+    ) -> weir_types::Result<()> {
+        self.read_chunks(options, position, counts, usize::MAX)
+    }
+
+    /// Returns the sum of the changes that an update reads from `start` to `end`.
+    fn replay(&self, options: &ConnectorSpec, start: &SplitPosition, end: &SplitPosition) -> Counts {
+        let mut options = options.clone();
+        options.set(&REPLAY_ENDS, &BTreeMap::from([(end.split.clone(), end.context.state.clone())]));
+        let mut position = SplitPosition { end: Some(end.offset), ..start.clone() };
+        let mut counts = Counts::new();
+        self.read(&options, &mut position, &mut counts).unwrap();
+        assert_eq!((position.offset, &position.context), (end.offset, &end.context));
+        counts
+    }
+
+    fn read_chunks(
+        &self,
+        options: &ConnectorSpec,
+        position: &mut SplitPosition,
+        counts: &mut Counts,
+        chunks_max: usize,
     ) -> weir_types::Result<()> {
         let table = TableHandle::new(options)?.load()?;
         let spec = SourceSpec {
@@ -126,7 +161,8 @@ impl Fixture {
             watermark: None,
         };
         let mut scan = Scan::open(table.clone(), &spec, position)?;
-        while let Progress::Rows(chunk) = scan.advance(37)? {
+        for _ in 0..chunks_max {
+            let Progress::Rows(chunk) = scan.advance(37)? else { break };
             let [ids, values] =
                 [0, 1].map(|index| chunk.rows.column(index).as_primitive::<Int64Type>().values().to_vec());
             for row in ids.into_iter().zip(values) {
@@ -134,7 +170,8 @@ impl Fixture {
                 assert!(matches!(counts[&row], 0 | 1), "{row:?}");
             }
             position.offset = chunk.next_offset;
-            if chunk.rows.num_rows() > 0 && !options.has(&REPLAY) {
+            position.context.state = chunk.state;
+            if chunk.rows.num_rows() > 0 {
                 scan = Scan::open(table.clone(), &spec, position)?;
             }
         }
@@ -224,7 +261,7 @@ fn files_stay_few_and_those_of_a_staged_transaction_survive() {
 fn a_tag_keeps_unread_snapshots_and_a_replay_needs_none() {
     let mut table = Fixture::new(&NO_HISTORY);
     table.change(100);
-    let mut streaming = with(&table.options, &CHANGES);
+    let streaming = with(&table.options, &CHANGES);
     let start = table.splits(&streaming).remove(0);
     tags::keep_input(&table.handle, Holder::Savepoint("sp-1"), "source", &start).unwrap();
     (0..6).for_each(|_| table.change(20));
@@ -237,10 +274,82 @@ fn a_tag_keeps_unread_snapshots_and_a_replay_needs_none() {
     tags::release(&table.handle, "sp-1").unwrap();
     maintain(&table.handle, false).unwrap();
     assert_eq!(table.read(&streaming, &mut start.clone(), &mut Counts::new()).unwrap_err().code, Code::OffsetTruncated);
-    streaming.set(&REPLAY, &());
-    let mut replayed = Counts::new();
-    table.read(&streaming, &mut SplitPosition { end: Some(position.offset), ..start }, &mut replayed).unwrap();
-    assert_eq!(replayed, counts);
+    assert_eq!(table.replay(&streaming, &start, &position), counts);
+}
+
+#[test]
+fn a_reader_and_its_replay_follow_a_branch_to_any_snapshot() {
+    let mut table = Fixture::new(&[]);
+    table.change(100);
+    let streaming = with(&table.options, &CHANGES);
+    let start = table.splits(&streaming).remove(0);
+    let mut position = start.clone();
+    let mut counts = Counts::new();
+    let mut versions = Vec::new();
+    for round in 0..30 {
+        versions.push((table.head(), table.expected.clone()));
+        if round % 3 == 0 {
+            table.change(100);
+        } else {
+            let (snapshot_id, rows) = &versions[table.random.random_range(0..versions.len())];
+            table.move_head(*snapshot_id);
+            table.expected = rows.clone();
+        }
+        // The branch often moves while the reader is within a step.
+        let chunks = if round % 4 == 3 { usize::MAX } else { table.random.random_range(1..5) };
+        table.read_chunks(&streaming, &mut position, &mut counts, chunks).unwrap();
+        assert!(chunks < usize::MAX || counts == table.expected(), "{round}");
+        // The update of a restored job rewinds only the offset.
+        let rewound = SplitPosition { offset: 0, ..position.clone() };
+        assert_eq!(
+            table.replay(&streaming, if round % 2 == 0 { &start } else { &rewound }, &position),
+            counts,
+            "{round}"
+        );
+    }
+}
+
+#[test]
+fn a_rollback_fails_a_read_of_inserts_and_is_skipped_on_request() {
+    let mut table = Fixture::new(&[]);
+    table.change(100);
+    let first = table.head();
+    table.change(100);
+    let second = table.head();
+    for (mode, expected) in [("insert-only", Some(Code::FailedPrecondition)), ("skip-overwrites", None)] {
+        let streaming = with(&table.options, &[("streaming", "true"), ("changelog-mode", mode)]);
+        let mut position = table.splits(&streaming).remove(0);
+        let mut counts = Counts::new();
+        table.read(&streaming, &mut position, &mut counts).unwrap();
+        table.move_head(first);
+        assert_eq!(table.read(&streaming, &mut position, &mut counts).err().map(|error| error.code), expected);
+        table.move_head(second);
+        table.read(&streaming, &mut position, &mut counts).unwrap();
+        assert_eq!(counts, table.expected());
+    }
+}
+
+#[test]
+fn the_tag_of_a_job_is_renewed_on_an_idle_table_and_follows_a_rollback() {
+    let mut table = Fixture::new(&[]);
+    table.change(100);
+    let first = table.head();
+    table.change(100);
+    let streaming = with(&table.options, &CHANGES);
+    let mut position = table.splits(&streaming).remove(0);
+    let mut counts = Counts::new();
+    let mut follow = |table: &Fixture| {
+        table.read(&streaming, &mut position, &mut counts).unwrap();
+        tags::keep_input(&table.handle, Holder::Job("job", None), "source", &position).unwrap();
+        let refs = table.handle.load().unwrap().metadata.refs.clone();
+        refs.into_iter().find(|(name, _)| name.starts_with(tags::INPUT_PREFIX)).unwrap()
+    };
+    let (ref_name, tag) = follow(&table);
+    let old = Update::SetSnapshotRef { ref_name, target: SnapshotRef { max_ref_age_ms: Some(3_600_000), ..tag } };
+    table.handle.change(|_| Ok(vec![old.clone()].into())).unwrap();
+    assert!(follow(&table).1.max_ref_age_ms >= Some(86_400_000));
+    table.move_head(first);
+    assert_eq!(follow(&table).1.snapshot_id, first);
 }
 
 #[test]
@@ -297,6 +406,15 @@ fn a_new_branch_starts_from_main_and_its_snapshots_cannot_end_a_read_of_main() {
         splits(&TableHandle::new(&range).unwrap().load().unwrap(), &[]).unwrap_err().code,
         Code::InvalidArgument
     );
+}
+
+#[test]
+fn a_compressed_metadata_file_has_the_name_that_other_engines_compete_for() {
+    let mut table = Fixture::new(&[("write.metadata.compression-codec", "gzip")]);
+    table.change(10);
+    assert_eq!(table.rows(&table.options), table.expected());
+    let newest = table.directory.path().join("db/t/metadata/v2.gz.metadata.json");
+    assert_eq!(std::fs::read(newest).unwrap()[..2], [0x1f, 0x8b]);
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl Planner {
         for warning in Box::pin(prepare(&mut graph, Some(&job.graph), None)).await? {
             tracing::warn!(job = %job.id, warning, "planner warning");
         }
-        checks::couple_related_sinks(&self.store, &mut graph).await;
+        checks::adapt_to_tables(&self.store, &mut graph).await;
         Ok((graph, explain))
     }
 

@@ -255,7 +255,7 @@ impl Planner {
         }
         script.identities = identities::identify(store, &job.graph, &script.graph).await?;
         let mut warnings = std::mem::take(&mut script.warnings);
-        warnings.extend(checks::couple_related_sinks(store, &mut script.graph).await);
+        warnings.extend(checks::adapt_to_tables(store, &mut script.graph).await);
         warnings.extend(checks::check_tables(store, &script.graph).await?);
         output::check_new(store, &script.graph, true).await?;
         if !(request.plan_only && request.skips_quotas) {
@@ -444,7 +444,7 @@ impl Planner {
         self.node.read(|machine| scope.check_owners(&machine.0, &planned.tables))?;
         scope.confine(&mut graph).await?;
         // The first plan of the script has given the same warnings.
-        checks::couple_related_sinks(&self.store, &mut graph).await;
+        checks::adapt_to_tables(&self.store, &mut graph).await;
         Ok((graph, planned.explain))
     }
 }

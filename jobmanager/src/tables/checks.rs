@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout, timeout_at};
 use weir_connector_control::{of, reusing_connections};
-use weir_connector_kinds::jdbc::{SKIP_TRIGGERS, TRIGGERS};
+use weir_connector_kinds::jdbc::ignores_foreign_keys;
 use weir_store_client::StoreClient;
+use weir_types::connector::settings::SCHEMA_VERSION;
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SinkSpec};
 use weir_types::output::{DELIVERY_GUARANTEE, EXACTLY_ONCE};
 use weir_types::{Error, Result};
@@ -33,9 +34,36 @@ pub(crate) async fn check_operators(store: &StoreClient, operators: Vec<&Operato
     Ok(warnings.into_iter().flatten().collect())
 }
 
+/// Gives the tables of a job the settings that depend on their external systems. Returns warnings.
+pub(crate) async fn adapt_to_tables(store: &StoreClient, graph: &mut JobGraph) -> Vec<String> {
+    bind_columns(store, graph).await;
+    couple_related_sinks(store, graph).await
+}
+
+/// Records which columns the declared names mean now, so that a restart after a rename does not find others.
+async fn bind_columns(store: &StoreClient, graph: &mut JobGraph) {
+    let deadline = Instant::now() + CHECK_TIMEOUT;
+    let mut bindings = Vec::new();
+    for operator in &mut graph.operators {
+        let table = match &mut operator.spec {
+            OperatorSpec::Source(scan) => &mut scan.connector,
+            OperatorSpec::Sink(sink) => &mut sink.connector,
+            _ => continue,
+        };
+        let Some(checker) = of(store, table.kind).tables.filter(|_| !table.has(&SCHEMA_VERSION)) else { continue };
+        bindings.push(async move {
+            // The check of the table reports an error.
+            if let Ok(Ok(Some(version))) = timeout_at(deadline, checker.schema_version(table)).await {
+                table.set(&SCHEMA_VERSION, &version);
+            }
+        });
+    }
+    futures::stream::iter(bindings).buffer_unordered(CONCURRENT_CHECKS).collect::<()>().await;
+}
+
 /// Makes exactly-once the default of sinks whose tables reference each other, so that they commit together. Returns
 /// warnings.
-pub(crate) async fn couple_related_sinks(store: &StoreClient, graph: &mut JobGraph) -> Vec<String> {
+async fn couple_related_sinks(store: &StoreClient, graph: &mut JobGraph) -> Vec<String> {
     let mut is_bounded = true;
     let mut by_connector = BTreeMap::<_, Vec<&mut SinkSpec>>::new();
     for operator in &mut graph.operators {
@@ -58,8 +86,7 @@ pub(crate) async fn couple_related_sinks(store: &StoreClient, graph: &mut JobGra
             });
         let names = related.iter().map(|index| sinks[*index].table.as_str()).collect::<Vec<_>>().join(", ");
         let chosen: Vec<&str> = related.iter().filter_map(|index| tables[*index].text(DELIVERY_GUARANTEE)).collect();
-        // PostgreSQL does not check the foreign keys of a writer that skips triggers.
-        let is_unchecked = related.iter().all(|index| tables[*index].text(TRIGGERS) == Some(SKIP_TRIGGERS));
+        let is_unchecked = related.iter().all(|index| ignores_foreign_keys(tables[*index]));
         if related.is_empty() || (is_unchecked && chosen.len() == related.len()) {
             continue;
         }

@@ -90,6 +90,13 @@ impl TableChecker for Iceberg {
         with_handle(&scan.connector, move |handle| handle.load()?.check_readable(&schema).map(|()| None)).await
     }
 
+    async fn schema_version(&self, table: &ConnectorSpec) -> Result<Option<String>> {
+        if MetadataTable::of(table).is_some() {
+            return Ok(None);
+        }
+        with_handle(table, |handle| Ok(handle.find()?.map(|found| found.schema_version()))).await
+    }
+
     async fn check_write(&self, sink: &SinkSpec, schema: &Schema) -> Result<Option<String>> {
         if MetadataTable::of(&sink.connector).is_some() {
             return Err(

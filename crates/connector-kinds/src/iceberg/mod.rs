@@ -7,7 +7,7 @@ use std::fmt;
 
 use arrow_schema::DataType;
 use weir_types::changelog::{Changelog, Takes};
-use weir_types::connector::settings::UPSERT_KEY;
+use weir_types::connector::settings::{SCHEMA_VERSION, UPSERT_KEY};
 use weir_types::connector::{
     CatalogOptions, Connector, ConnectorKind, Dataset, Declared, Descriptor, PARTITIONED_BY, Partitions, Refusal,
     Replay, TableIdentity,
@@ -234,6 +234,7 @@ impl Connector for Iceberg {
     fn read_back(&self, sink: &ConnectorSpec) -> Option<(ConnectorSpec, SplitPosition)> {
         let mut scan = self.writes_upserts(sink).then(|| sink.clone())?;
         scan.options.retain(|key, _| sink.effect(key) != weir_types::connector::OptionEffect::Range);
+        scan.unset(&SCHEMA_VERSION);
         Some((scan, SplitPosition::new(CURRENT_ROWS.to_owned(), 0, None)))
     }
 

@@ -22,8 +22,8 @@ const CHUNKS_AHEAD: usize = 2;
 const MONITOR_INTERVAL_MS_DEFAULT: u64 = 2000;
 const MONITOR_INTERVAL_MS_MIN: u64 = 10;
 
-/// The progress of a split, with the id of the snapshot that it has chosen.
-type Message = Result<(usize, Progress, Option<i64>)>;
+/// The progress of the split with an index.
+type Message = Result<(usize, Progress)>;
 
 pub(super) struct IcebergSource {
     splits: Vec<SplitPosition>,
@@ -64,7 +64,8 @@ impl IcebergSource {
     }
 
     fn deliver(&mut self, split: usize, chunk: Chunk) -> SourceEvent {
-        let Chunk { rows, is_retraction, next_offset, sequel } = chunk;
+        let Chunk { rows, is_retraction, next_offset, state, sequel } = chunk;
+        self.splits[split].context.state = state;
         self.splits[split].offset = next_offset;
         self.sequel = sequel;
         let ops = is_retraction.then(|| vec![RowOp::Delete as u8; rows.num_rows()].into());
@@ -83,9 +84,15 @@ fn read(context: &SourceContext, sender: &mpsc::Sender<Message>, warnings: &Sour
     if let Some(table) = MetadataTable::of(options) {
         let (index, position) = unfinished[0];
         let rows = (position.offset == 0).then(|| table.read(&context.spec.scan_schema)).transpose()?;
-        let chunk = rows.map(|rows| Chunk { rows, is_retraction: false, next_offset: 1, sequel: Sequel::None });
+        let chunk = rows.map(|rows| Chunk {
+            rows,
+            is_retraction: false,
+            next_offset: 1,
+            state: SplitState::default(),
+            sequel: Sequel::None,
+        });
         for progress in chunk.map(Progress::Rows).into_iter().chain([Progress::End]) {
-            let _source_dropped = sender.blocking_send(Ok((index, progress, None)));
+            let _source_dropped = sender.blocking_send(Ok((index, progress)));
         }
         return Ok(());
     }
@@ -97,7 +104,7 @@ fn read(context: &SourceContext, sender: &mpsc::Sender<Message>, warnings: &Sour
             let progress = scan.advance(context.batch_size.rows())?;
             let is_caught_up = matches!(progress, Progress::CaughtUp);
             let has_ended = matches!(progress, Progress::End);
-            if sender.blocking_send(Ok((index, progress, scan.chosen_snapshot()))).is_err() {
+            if sender.blocking_send(Ok((index, progress))).is_err() {
                 return Ok(());
             }
             if has_ended {
@@ -112,10 +119,7 @@ fn read(context: &SourceContext, sender: &mpsc::Sender<Message>, warnings: &Sour
                     return Ok(());
                 }
                 match scan.refresh() {
-                    Ok(()) => match scan.rollback_warning() {
-                        Some(warning) => warnings.raise(&warning_key, warning),
-                        None => warnings.clear(&warning_key),
-                    },
+                    Ok(()) => warnings.clear(&warning_key),
                     Err(error) if error.code.is_retryable() => warnings.raise(&warning_key, error),
                     Err(error) => return Err(error),
                 }
@@ -137,10 +141,7 @@ impl Source for IcebergSource {
         }
         while self.splits.iter().any(|split| !split.finished) {
             let message = self.messages.recv().await.ok_or_else(|| Error::internal("the reader has stopped"))?;
-            let (split, progress, snapshot_id) = message?;
-            if let Some(id) = snapshot_id {
-                self.splits[split].context.state = SplitState::new(&id.to_le_bytes())?;
-            }
+            let (split, progress) = message?;
             let had_backlog = std::mem::replace(&mut self.has_backlog[split], matches!(progress, Progress::Rows(_)));
             match progress {
                 Progress::Rows(chunk) if had_backlog => return Ok(self.deliver(split, chunk)),

@@ -332,9 +332,11 @@ pub(super) fn check_available(
     Ok(())
 }
 
-/// Returns whether a log was created again or a file was rewritten. The state of a file's split identifies its version.
+/// Returns whether a log was created again or a file was rewritten. The state of a file's split identifies its version, whereas a
+/// split that begins without a state has only its reader's progress there.
 fn is_replaced(known: &OffsetContext, current: &OffsetContext) -> bool {
-    known.is_other_log(current) || (!known.state.is_empty() && known.state != current.state)
+    known.is_other_log(current)
+        || (!known.state.is_empty() && !current.state.is_empty() && known.state != current.state)
 }
 
 /// Estimates the number of records that a shadow of the source `original` reads.

@@ -41,8 +41,9 @@ impl DirectoryCatalog {
 
     fn write_version(&self, name: &TableName, version: u64, metadata: &TableMetadata) -> Result<bool> {
         let io = &self.0.io;
-        let file = io.locate(&format!("{}/v{version}.metadata.json", self.metadata_directory(name)?))?;
-        Ok(io.storage.put_if_absent(&file, &encode(metadata)?)? == Created::New)
+        let (suffix, bytes) = encode(metadata)?;
+        let file = io.locate(&format!("{}/v{version}{suffix}", self.metadata_directory(name)?))?;
+        Ok(io.storage.put_if_absent(&file, &bytes)? == Created::New)
     }
 
     fn write_hint(&self, name: &TableName, version: u64) -> Result<()> {

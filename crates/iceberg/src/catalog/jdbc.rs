@@ -97,8 +97,9 @@ impl JdbcCatalog {
     }
 
     fn write_metadata(&self, version: u64, metadata: &TableMetadata) -> Result<String> {
-        let path = format!("{}/{version:05}-{}.metadata.json", metadata.directory("metadata"), uuid::Uuid::new_v4());
-        self.warehouse.io.put(&path, &encode(metadata)?).map(|()| path)
+        let (suffix, bytes) = encode(metadata)?;
+        let path = format!("{}/{version:05}-{}{suffix}", metadata.directory("metadata"), uuid::Uuid::new_v4());
+        self.warehouse.io.put(&path, &bytes).map(|()| path)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reads and derives the metadata files of the catalogs that have no server to do so.
 
-use std::io::Read;
+use std::io::{Read, Write};
 
 use weir_connector_kinds::iceberg::{TableName, WAREHOUSE};
 use weir_types::graph::ConnectorSpec;
@@ -58,8 +58,15 @@ impl Warehouse {
     }
 }
 
-pub(super) fn encode(metadata: &TableMetadata) -> Result<Vec<u8>> {
-    serde_json::to_vec(metadata).map_err(crate::internal)
+/// Returns the end of the name of a metadata file, and its contents. The name must be the one that other engines choose, or
+/// their commits to a directory would not conflict with Weir's.
+pub(super) fn encode(metadata: &TableMetadata) -> Result<(&'static str, Vec<u8>)> {
+    if metadata.property("write.metadata.compression-codec", String::new()) != "gzip" {
+        return Ok((".metadata.json", serde_json::to_vec(metadata).map_err(crate::internal)?));
+    }
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(&serde_json::to_vec(metadata).map_err(crate::internal)?).map_err(crate::internal)?;
+    Ok((".gz.metadata.json", encoder.finish().map_err(crate::internal)?))
 }
 
 /// Returns the metadata after a commit, and the oldest metadata files, which must then be deleted in this order.

@@ -1,7 +1,7 @@
 //! The correspondence of Iceberg's types to Arrow's. This module does no I/O.
 //!
 //! Rows have three forms: as a file stores them, as the table's schema describes them, and as a job declares them. Field ids
-//! relate the first two, and names the last two.
+//! relate the first two, and the names of the schema for which the job was planned relate the last two.
 
 mod conversion;
 

@@ -20,7 +20,7 @@ use weir_types::{Code, Error, Result};
 use super::{LAST_UPDATE, ROW_ID, ValueRange};
 use crate::columns::{self, Conversion, field_id};
 use crate::manifest::Entry;
-use crate::metadata::{Field, TableMetadata};
+use crate::metadata::{Field, NAME_MAPPING, TableMetadata};
 use crate::{Table, malformed, unsupported};
 
 const BATCH_ROWS: usize = 8192;
@@ -109,7 +109,7 @@ impl FileRows {
     fn select_columns(&mut self) {
         let stored = self.footer.schema().fields();
         if stored.iter().all(|field| field_id(field).is_none()) {
-            let mapping = self.table.properties.get("schema.name-mapping.default");
+            let mapping = self.table.properties.get(NAME_MAPPING);
             collect_names(
                 &mapping.and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default(),
                 &mut self.mapped_names,

@@ -1,5 +1,6 @@
 //! Lists, creates, alters and drops the databases and the tables of a catalog.
 
+mod references;
 mod replicas;
 mod schema;
 

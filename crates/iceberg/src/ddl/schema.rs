@@ -5,7 +5,8 @@ use weir_connector_kinds::catalog::TableDefinition;
 use weir_connector_kinds::iceberg::{PartitionItem, Transform};
 use weir_types::{Error, Result};
 
-use crate::columns::{Access, FieldMaker, can_widen, fits};
+use super::references;
+use crate::columns::{FieldMaker, can_widen};
 use crate::metadata::{Field, PartitionField, PartitionSpec, Schema, TableMetadata, Type, Update, partition};
 
 pub(super) fn maker(table: &TableMetadata) -> FieldMaker {
@@ -86,9 +87,9 @@ pub(super) fn altered(
         let wanted = maker(table).field(column)?;
         extend(&mut schema.fields, std::slice::from_ref(&wanted), &mut last_id);
         for field in schema.fields.iter_mut().filter(|field| field.name == wanted.name) {
-            if !fits(&wanted.of, &field.of, Access::Read) || (wanted.required && !field.required) {
+            if !is_same(&wanted.of, &field.of) || (wanted.required && !field.required) {
                 return Err(Error::invalid(format!("the rows of an Iceberg table may not fit the new type of column {}", field.name))
-                    .with_hint("A column can become nullable, BIGINT after INT, DOUBLE after FLOAT, or a DECIMAL with more digits. A new one must be nullable."));
+                    .with_hint("A column can become nullable, BIGINT after INT, DOUBLE after FLOAT, or a DECIMAL with more digits before its point, and a ROW can gain fields. A new column must be nullable."));
             }
             field.required = wanted.required;
         }
@@ -100,26 +101,32 @@ pub(super) fn altered(
     Ok(schema)
 }
 
+/// Returns whether a declared type describes a stored one.
+fn is_same(declared: &Type, stored: &Type) -> bool {
+    let has_namesake = |own: &Field| stored.parts().iter().any(|it| it.name == own.name && is_same(&own.of, &it.of));
+    match (declared, stored) {
+        (Type::Struct(_), Type::Struct(_)) | (Type::List(_), Type::List(_)) | (Type::Map(_), Type::Map(_)) => {
+            declared.parts().len() == stored.parts().len() && declared.parts().iter().all(has_namesake)
+        }
+        (Type::String, Type::Uuid) | (Type::Binary, Type::Fixed(_)) => true,
+        _ => declared == stored,
+    }
+}
+
 /// Returns the updates that make `schema` the current one.
 pub(super) fn updates(table: &TableMetadata, schema: Schema) -> Result<Vec<Update>> {
     if schema == *table.schema() {
         return Ok(Vec::new());
     }
-    // Other engines cannot read the manifests of a partitioning whose column is gone.
-    let partition_fields = table.partition_specs.iter().flat_map(|spec| &spec.fields);
-    let mut sources = partition_fields.filter_map(|field| table.schema().field(field.source_id));
-    if let Some(lost) = sources.find(|source| schema.field(source.id).is_none()) {
-        return Err(Error::invalid(format!(
-            "column {} cannot be dropped, because the table is or was partitioned by it",
-            lost.name
-        )));
-    }
+    references::check(table, &schema)?;
     let schema_id = table.schemas.iter().map(|schema| schema.schema_id + 1).max().unwrap_or(0);
     let last_column_id = table.last_column_id.max(schema.highest_id());
-    Ok(vec![
+    let properties = references::property_updates(table, &schema);
+    let own = [
         Update::AddSchema { schema: Schema { schema_id, ..schema }, last_column_id },
         Update::SetCurrentSchema { schema_id: -1 },
-    ])
+    ];
+    Ok(own.into_iter().chain(properties).collect())
 }
 
 /// Returns a partitioning of the table's current schema. It reuses an earlier one, or its fields, if they are equal.

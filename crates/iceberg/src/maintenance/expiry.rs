@@ -46,7 +46,7 @@ fn expired(table: &TableMetadata, now_ms: i64) -> (Vec<String>, Vec<i64>) {
             named.max_ref_age_ms.unwrap_or_else(|| table.property("history.expire.max-ref-age-ms", i64::MAX));
         *name == MAIN || table.snapshot(named.snapshot_id).is_some_and(|snapshot| age_ms(snapshot) <= limit_ms)
     });
-    // A streaming reader also needs the snapshots after its position.
+    // A streaming reader also needs the snapshots after its position, even those that a rollback has left in no branch.
     let inputs =
         refs.iter().filter(|(name, _)| name.starts_with(INPUT_PREFIX)).filter_map(|(name, _)| table.head(name));
     let first_unread = inputs.map(|snapshot| snapshot.sequence_number).min().unwrap_or(i64::MAX);
@@ -60,16 +60,14 @@ fn expired(table: &TableMetadata, now_ms: i64) -> (Vec<String>, Vec<i64>) {
             .unwrap_or_else(|| table.property("history.expire.min-snapshots-to-keep", COUNT_DEFAULT));
         for (index, snapshot) in (0..).zip(table.history(name)) {
             in_branches.insert(snapshot.snapshot_id);
-            if index < count
-                || age_ms(snapshot) <= branch.max_snapshot_age_ms.unwrap_or(default_age_ms)
-                || is_unread(snapshot)
-            {
+            if index < count || age_ms(snapshot) <= branch.max_snapshot_age_ms.unwrap_or(default_age_ms) {
                 retained.insert(snapshot.snapshot_id);
             }
         }
     }
     let is_expired = |snapshot: &&Snapshot| {
         !retained.contains(&snapshot.snapshot_id)
+            && !is_unread(snapshot)
             && (in_branches.contains(&snapshot.snapshot_id) || age_ms(snapshot) > default_age_ms)
     };
     let snapshots = table.snapshots.iter().filter(is_expired).map(|snapshot| snapshot.snapshot_id);

@@ -17,6 +17,8 @@ use crate::{malformed, unsupported};
 
 /// The branch that readers see by default.
 pub(crate) const MAIN: &str = "main";
+/// The property that relates the columns of files without field ids to the fields.
+pub(crate) const NAME_MAPPING: &str = "schema.name-mapping.default";
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
@@ -197,8 +199,13 @@ impl TableMetadata {
 
     /// Returns the snapshot of a branch or a tag and its ancestors that have not expired, newest first.
     pub(crate) fn history(&self, name: &str) -> Vec<&Snapshot> {
+        self.refs.get(name).map(|head| self.ancestry(head.snapshot_id)).unwrap_or_default()
+    }
+
+    /// Returns the snapshot with an id and its ancestors that have not expired, newest first.
+    pub(crate) fn ancestry(&self, id: i64) -> Vec<&Snapshot> {
         let mut unvisited: HashMap<_, _> = self.snapshots.iter().map(|it| (it.snapshot_id, it)).collect();
-        let head = self.refs.get(name).and_then(|head| unvisited.remove(&head.snapshot_id));
+        let head = unvisited.remove(&id);
         std::iter::successors(head, |child| unvisited.remove(&child.parent_snapshot_id?)).collect()
     }
 

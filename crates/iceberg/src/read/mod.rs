@@ -1,5 +1,6 @@
 //! Reads the rows of a snapshot, and the changes of later ones.
 
+mod cursor;
 mod metadata_tables;
 mod splits;
 mod steps;
@@ -11,16 +12,18 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use weir_connector_kinds::iceberg::ChangelogMode;
 use weir_connector_kinds::row_group_filter;
-use weir_types::connector::settings::REPLAY;
+use weir_types::connector::settings::REPLAY_ENDS;
 use weir_types::graph::SourceSpec;
 use weir_types::snapshot::SplitPosition;
+use weir_types::split_state::SplitState;
 use weir_types::{Code, Error, Result};
 
+use self::cursor::{Cursor, Version};
 pub use self::metadata_tables::MetadataTable;
 pub(crate) use self::splits::oldest_needed;
 pub use self::splits::splits;
-use self::splits::{ROW_BITS, Split, check_same_table, offset_after, sequence_before};
-use self::steps::{Piece, PieceRows, Step};
+use self::splits::{Split, check_same_table};
+use self::steps::{Piece, PieceRows};
 use crate::Table;
 use crate::columns::Conversion;
 use crate::data::{FileRows, ValueRange};
@@ -38,6 +41,8 @@ pub struct Chunk {
     pub is_retraction: bool,
     /// The offset after them.
     pub next_offset: u64,
+    /// The state of the split at that offset.
+    pub state: SplitState,
     /// What follows them.
     pub sequel: Sequel,
 }
@@ -68,18 +73,21 @@ pub struct Scan {
     table: Table,
     split: Split,
     position: SplitPosition,
+    cursor: Cursor,
+    /// The cursor at which a bounded read of changes or a replay ends.
+    goal: Option<Cursor>,
+    mode: ChangelogMode,
     fields: Vec<Field>,
     schema: SchemaRef,
     ranges: Vec<ValueRange>,
     step: Option<OpenStep>,
-    has_ended: bool,
 }
 
 struct OpenStep {
-    /// The unread files, each with the offset of its first row.
+    /// The unread files, each with the number of rows that precede it.
     pieces: VecDeque<(u64, Piece)>,
     reader: Option<FileRows>,
-    end_offset: u64,
+    destination: Version,
     sequel: Sequel,
 }
 
@@ -97,24 +105,25 @@ impl Scan {
             ValueRange::new(fields.get(range.column)?, spec.scan_schema.field(range.column).data_type(), &range)
         };
         let ranges = row_group_filter::load(&spec.connector).into_iter().filter_map(range).collect();
-        let schema = Arc::clone(&spec.scan_schema);
-        Ok(Self { table, split, position: position.clone(), fields, schema, ranges, step: None, has_ended: false })
-    }
-
-    /// Returns the id of the snapshot that a split without one in its name has chosen.
-    pub fn chosen_snapshot(&self) -> Option<i64> {
-        self.first_rows().map(|snapshot| snapshot.snapshot_id)
-    }
-
-    /// Returns a warning if the branch has been rolled back past the position. The next commit retracts the rows.
-    pub fn rollback_warning(&self) -> Option<Error> {
-        let head = self.table.metadata.head(self.table.handle.branch())?;
-        (head.sequence_number < sequence_before(self.position.offset)?).then(|| {
-            Error::new(
-                Code::FailedPrecondition,
-                format!("Iceberg table {} has been rolled back", self.table.handle.name),
-            )
-            .with_hint("The job retracts the rows of the later snapshots when the table receives its next commit.")
+        let goal = match (position.end, split) {
+            (Some(end), _) => {
+                let state = spec.connector.setting(&REPLAY_ENDS).and_then(|mut ends| ends.remove(&position.split));
+                Some(Cursor::decode(&state.unwrap_or_default(), end)?)
+            }
+            (None, Split::Changes(_, Some(last))) => Some(Cursor::at(Version::of(required(&table, last)?))),
+            (None, _) => None,
+        };
+        Ok(Self {
+            cursor: split.cursor(position)?,
+            mode: ChangelogMode::of(&table.handle.options).unwrap_or(ChangelogMode::All),
+            table,
+            split,
+            position: position.clone(),
+            goal,
+            fields,
+            schema: Arc::clone(&spec.scan_schema),
+            ranges,
+            step: None,
         })
     }
 
@@ -134,16 +143,18 @@ impl Scan {
     /// # Errors
     /// `OFFSET_TRUNCATED` if a snapshot has expired, or the error of a file.
     pub fn advance(&mut self, rows_max: usize) -> Result<Progress> {
-        let end = self.position.end.unwrap_or(u64::MAX);
-        if self.has_ended || self.position.offset >= end {
+        if self.goal == Some(self.cursor) {
             return Ok(Progress::End);
         }
         let Some(mut step) = self.step.take().map_or_else(|| self.open_step(), |step| Ok(Some(step)))? else {
-            return Ok(if self.position.end.is_some() { Progress::End } else { Progress::CaughtUp });
+            let is_bounded = self.split.is_bounded() || self.goal.is_some();
+            return Ok(if is_bounded { Progress::End } else { Progress::CaughtUp });
         };
+        let open = Cursor { next: Some(step.destination.id), ..self.cursor };
+        let limit = self.goal.and_then(|goal| open.limit(&goal));
         while let Some((start, piece)) = step.pieces.front() {
             let mut reader =
-                step.reader.take().map_or_else(|| self.open_piece(*start, piece), |reader| Ok(Some(reader)))?;
+                step.reader.take().map_or_else(|| self.open_piece(*start, piece, limit), |reader| Ok(Some(reader)))?;
             if let Some((rows, position)) =
                 reader.as_mut().map(|reader| reader.next_within(rows_max)).transpose()?.flatten()
             {
@@ -155,117 +166,102 @@ impl Scan {
                     .with_detail(error.to_string())
                     .with_hint("Declare the columns with the types that DESCRIBE shows for the table in its catalog.")
                 })?;
-                self.position.offset = end.min(start + u64::from(position));
-                let chunk = Chunk {
-                    rows,
-                    is_retraction: piece.is_retraction,
-                    next_offset: self.position.offset,
-                    sequel: step.sequel,
-                };
+                let passed = (start + u64::from(position)).min(limit.unwrap_or(u64::MAX));
+                let chunk = self.move_to(Cursor { rows: passed, ..open }, rows, piece.is_retraction, step.sequel)?;
                 self.step = Some(OpenStep { reader, ..step });
                 return Ok(Progress::Rows(chunk));
             }
             step.pieces.pop_front();
         }
-        self.position.offset = step.end_offset.min(end);
-        self.has_ended = !self.split.has_changes();
-        let sequel = if step.end_offset <= end { Sequel::None } else { Sequel::Rows };
-        let rows = RecordBatch::new_empty(Arc::clone(&self.schema));
-        Ok(Progress::Rows(Chunk { rows, is_retraction: false, next_offset: self.position.offset, sequel }))
+        let (cursor, sequel) = match limit {
+            Some(rows) => (Cursor { rows, ..open }, Sequel::Rows),
+            None => (Cursor::at(step.destination), Sequel::None),
+        };
+        self.move_to(cursor, RecordBatch::new_empty(Arc::clone(&self.schema)), false, sequel).map(Progress::Rows)
+    }
+
+    /// Moves the cursor past some rows, and returns their chunk.
+    fn move_to(&mut self, cursor: Cursor, rows: RecordBatch, is_retraction: bool, sequel: Sequel) -> Result<Chunk> {
+        let counted = self.position.offset.saturating_add(cursor.rows.saturating_sub(self.cursor.rows).max(1));
+        // A replay may reach its goal by other snapshots than the original, and so counts other rows.
+        self.position.offset = match self.position.end {
+            Some(end) if self.goal == Some(cursor) => end,
+            Some(end) => counted.min(end.saturating_sub(1)),
+            None => counted,
+        };
+        self.cursor = cursor;
+        let next_offset = self.position.offset;
+        Ok(Chunk { rows, is_retraction, next_offset, state: cursor.encode(next_offset)?, sequel })
     }
 
     fn open_step(&self) -> Result<Option<OpenStep>> {
-        let table = &self.table;
-        let mode = ChangelogMode::of(&table.handle.options).unwrap_or(ChangelogMode::All);
-        let with_id = |id| table.metadata.snapshot(id).ok_or_else(|| steps::expired(table));
-        let rows_of = |snapshot, part| steps::of_rows(table, snapshot, part, &self.ranges);
-        let (step, last_sequence_number) = match (self.split, sequence_before(self.position.offset)) {
-            (Split::Part(id, part), _) => (rows_of(with_id(id)?, Some(part))?, None),
-            (Split::Current, _) => match self.first_rows() {
-                None if self.position.offset > 0 => return Err(steps::expired(table)),
-                snapshot => (snapshot.map(|snapshot| rows_of(snapshot, None)).transpose()?.unwrap_or_default(), None),
-            },
-            (Split::Empty, _) => (Step::default(), None),
-            (Split::ChangesAfter(0), Some(0)) if self.begins_with_rows() => {
-                let last_number = self.position.end.and_then(sequence_before).unwrap_or(i64::MAX);
-                let is_wanted = |it: &&Snapshot| it.parent_snapshot_id.is_none() || it.sequence_number <= last_number;
-                let snapshot = self.first_rows().filter(is_wanted).ok_or_else(|| steps::expired(table))?;
-                (rows_of(snapshot, None)?, Some(snapshot.sequence_number))
+        let Some(destination) = self.destination()? else { return Ok(None) };
+        let part = if let Split::Part(_, part) = self.split { Some(part) } else { None };
+        let step = match self.cursor.read {
+            Some(read) => {
+                self.check_columns_exist()?;
+                steps::of_changes(&self.table, read, destination, self.mode)?
             }
-            (_, Some(number)) => match steps::of_changes(table, number, mode)? {
-                Some((next_number, step)) => (step, Some(next_number)),
-                None => return Ok(None),
-            },
-            (Split::RowsThenChanges(id), None) => {
-                let snapshot = self.replay_start(id, mode).map_or_else(|| with_id(id), Ok)?;
-                (rows_of(snapshot, None)?, Some(snapshot.sequence_number))
-            }
-            (Split::ChangesAfter(_), None) => return Err(Error::internal("an offset precedes the start of its split")),
+            None => steps::of_rows(&self.table, destination, part, &self.ranges)?,
         };
-        if last_sequence_number.is_some() && step.row_count >= 1 << ROW_BITS {
-            return Err(crate::unsupported(
-                format!("streaming a snapshot of {} rows", step.row_count),
-                "Read it in a batch job.",
-            ));
-        }
-        let base = if last_sequence_number.is_some() { self.position.offset >> ROW_BITS << ROW_BITS } else { 0 };
         let listed = |piece: &Piece| if let PieceRows::Listed(rows) = &piece.rows { rows.len() } else { 0 };
         let is_atomic = step.pieces.iter().any(|(_, piece)| piece.is_retraction)
             && step.pieces.iter().map(|(_, piece)| listed(piece)).sum::<u64>() <= ATOMIC_ROWS_MAX;
         Ok(Some(OpenStep {
-            end_offset: last_sequence_number.map_or(Ok(step.row_count), offset_after)?,
-            pieces: step.pieces.into_iter().map(|(start, piece)| (base + start, piece)).collect(),
+            pieces: step.pieces.into(),
             reader: None,
+            destination: Version::of(destination),
             sequel: if is_atomic { Sequel::Changes } else { Sequel::Rows },
         }))
     }
 
-    /// Returns whether the branch has snapshots, and all of them follow the sequence number 0 of format version 1.
-    fn begins_with_rows(&self) -> bool {
-        self.table.metadata.history(self.table.handle.branch()).last().is_some_and(|oldest| oldest.sequence_number > 0)
+    /// A compaction omits the values of a dropped column, so the retractions of its rows would differ from their inserts.
+    fn check_columns_exist(&self) -> Result<()> {
+        let is_dropped = |field: &&Field| self.table.metadata.schema().field(field.id).is_none();
+        let Some(dropped) = self.fields.iter().find(is_dropped).filter(|_| self.mode == ChangelogMode::All) else {
+            return Ok(());
+        };
+        let message = format!("column {} of Iceberg table {} has been dropped", dropped.name, self.table.handle.name);
+        Err(Error::new(Code::FailedPrecondition, message)
+            .with_hint("Resume the job with a script that does not read it."))
     }
 
-    /// Returns the snapshot with whose rows a split begins, if its name has none and the position is within them. A table that
-    /// was empty begins with the oldest snapshot that has not expired.
-    fn first_rows(&self) -> Option<&Snapshot> {
+    /// Returns the snapshot to which the open or the next step leads.
+    fn destination(&self) -> Result<Option<&Snapshot>> {
         let metadata = &self.table.metadata;
         let branch = self.table.handle.branch();
-        let stored = self.position.context.state.as_bytes().first_chunk().map(|id| i64::from_le_bytes(*id));
-        match (self.split, sequence_before(self.position.offset), stored) {
-            (Split::Current, _, Some(id)) => metadata.snapshot(id),
-            (Split::Current, _, None) => metadata.base(branch),
-            (Split::ChangesAfter(0), Some(0), Some(id)) if self.position.offset > 1 << ROW_BITS => {
-                metadata.snapshot(id)
+        let cursor = &self.cursor;
+        let with_id = |id| required(&self.table, id).map(Some);
+        match (self.goal.map(|goal| (goal.read, goal.next)), cursor.next) {
+            (Some((Some(last), _)), Some(first)) if self.can_skip_history(first, last) => with_id(last.id),
+            (_, Some(id)) => with_id(id),
+            (Some((read, Some(id))), None) if read == cursor.read => with_id(id),
+            (Some((Some(last), _)), None) => {
+                required(&self.table, last.id)?;
+                Ok(cursor.successor(&metadata.ancestry(last.id), self.mode))
             }
-            (Split::ChangesAfter(0), Some(0), _) => metadata.history(branch).pop(),
-            _ => None,
+            _ => Ok(match self.split {
+                Split::Changes(..) => cursor.successor(&metadata.history(branch), self.mode),
+                Split::Current if cursor.read.is_none() => metadata.base(branch),
+                Split::Current | Split::Part(..) | Split::Empty => None,
+            }),
         }
     }
 
-    /// Returns the snapshot with which an update rebuilds state if the history from the job's first snapshot on has expired.
-    /// Its rows are the sum of all changes that the job has read until then.
-    fn replay_start(&self, first_id: i64, mode: ChangelogMode) -> Option<&Snapshot> {
-        let is_replay = self.table.handle.options.has(&REPLAY) && self.position.offset == 0;
-        let number = self
-            .position
-            .end
-            .and_then(sequence_before)
-            .filter(|_| is_replay && mode != ChangelogMode::SkipOverwrites)?;
-        let history = self.table.metadata.history(self.table.handle.branch());
-        let is_complete = history.iter().any(|snapshot| snapshot.snapshot_id == first_id);
-        self.table
-            .metadata
-            .snapshots
-            .iter()
-            .rfind(|snapshot| snapshot.sequence_number == number)
-            .filter(|_| !is_complete)
+    /// Returns whether a replay begins with the rows of its last snapshot, because the history from its first one on has
+    /// expired. These rows are the sum of all changes until then.
+    fn can_skip_history(&self, first_id: i64, last: Version) -> bool {
+        self.position.end.is_some()
+            && self.cursor == Cursor::before_rows_of(first_id)
+            && self.mode != ChangelogMode::SkipOverwrites
+            && self.table.metadata.ancestry(last.id).iter().all(|snapshot| snapshot.snapshot_id != first_id)
     }
 
-    /// Returns a reader of the unread rows of a piece that begins at the offset `start`, if it may have any.
-    fn open_piece(&self, start: u64, piece: &Piece) -> Result<Option<FileRows>> {
+    /// Returns a reader of the unread rows of a piece that follows `start` rows of its step, if it may have any before `limit`.
+    fn open_piece(&self, start: u64, piece: &Piece, limit: Option<u64>) -> Result<Option<FileRows>> {
         let file = &piece.file;
-        let position_of = |offset: u64| offset.saturating_sub(start).min(file.rows).min(u32::MAX.into()) as u32;
-        let unread = position_of(self.position.offset)..position_of(self.position.end.unwrap_or(u64::MAX));
+        let position_of = |rows: u64| rows.saturating_sub(start).min(file.rows).min(u32::MAX.into()) as u32;
+        let unread = position_of(self.cursor.rows)..position_of(limit.unwrap_or(u64::MAX));
         if unread.is_empty() || self.ranges.iter().any(|range| range.excludes_file(&self.table.metadata, file)) {
             return Ok(None);
         }
@@ -277,4 +273,8 @@ impl Scan {
         wanted.remove_range(unread.end..);
         (!wanted.is_empty()).then(|| FileRows::open(&self.table, file, &self.fields, wanted, &self.ranges)).transpose()
     }
+}
+
+fn required(table: &Table, snapshot_id: i64) -> Result<&Snapshot> {
+    table.metadata.snapshot(snapshot_id).ok_or_else(|| steps::expired(table))
 }

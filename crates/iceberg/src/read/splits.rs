@@ -1,8 +1,4 @@
-//! The splits of a source, and the meaning of their offsets. This file does no I/O.
-//!
-//! A split is read in *steps*, each of which is a list of files. The low bits of an offset count the rows of these files,
-//! including those that are deleted or filtered out, and the high bits identify the step. A name and an offset therefore
-//! suffice to resume, even with other filters.
+//! The splits of a source, and the snapshots at which they begin and end. This file does no I/O.
 
 use weir_connector_kinds::iceberg::{
     AS_OF_TIMESTAMP, CURRENT_ROWS, ChangelogMode, END, SNAPSHOT_ID, START, START_TIMESTAMP, STARTING_STRATEGY, TAG,
@@ -10,12 +6,13 @@ use weir_connector_kinds::iceberg::{
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
+use super::cursor::{Cursor, Version};
 use crate::Table;
 use crate::metadata::{MAIN, Snapshot, TableMetadata};
 
 /// The number of splits among which the files of a snapshot are divided.
 pub(super) const PARTS: usize = 16;
-pub(super) const ROW_BITS: u32 = 36;
+const UNTIL: &str = ":until:";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Split {
@@ -23,54 +20,77 @@ pub(super) enum Split {
     Part(i64, usize),
     /// The rows of the snapshot that is current when the split is first read.
     Current,
-    /// The rows of the snapshot with this id, and then all later changes.
-    RowsThenChanges(i64),
-    /// The changes after the snapshot with this sequence number.
-    ChangesAfter(i64),
-    /// The rows of a table without snapshots.
+    /// The changes from a start on, up to the snapshot with this id if there is one.
+    Changes(Start, Option<i64>),
+    /// No rows.
     Empty,
 }
 
-/// Returns the offset at which the changes after a sequence number begin.
-pub(super) fn offset_after(sequence_number: i64) -> Result<u64> {
-    let step = u64::try_from(sequence_number).ok().filter(|number| *number < (1 << (63 - ROW_BITS)) - 1);
-    step.map(|number| (number + 1) << ROW_BITS)
-        .ok_or_else(|| crate::unsupported(format!("the sequence number {sequence_number}"), "Copy the table."))
-}
-
-/// Returns the sequence number that precedes the changes at an offset, or `None` within the first rows.
-pub(super) fn sequence_before(offset: u64) -> Option<i64> {
-    (offset >> ROW_BITS).checked_sub(1).map(|number| number as i64)
+/// The beginning of a read of changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    /// The rows of the oldest snapshot that has not expired when the split is first read.
+    Oldest,
+    /// The rows of the snapshot with this id.
+    RowsOf(i64),
+    /// The changes after this snapshot.
+    After(Version),
 }
 
 impl Split {
     pub(super) fn parse(name: &str) -> Result<Self> {
-        let parsed = match Vec::from_iter(name.split(':'))[..] {
-            [CURRENT_ROWS] => Some(Self::Current),
-            ["empty"] => Some(Self::Empty),
-            ["snapshot", id, part] => id.parse().ok().zip(part.parse().ok()).map(|(id, part)| Self::Part(id, part)),
-            ["from-snapshot", id] => id.parse().ok().map(Self::RowsThenChanges),
-            ["after-sequence", number] => number.parse().ok().map(Self::ChangesAfter),
-            _ => None,
+        let parse = || {
+            let (start, last) = match name.split_once(UNTIL) {
+                Some((start, last)) => (start, Some(last.parse().ok()?)),
+                None => (name, None),
+            };
+            Some(match Vec::from_iter(start.split(':'))[..] {
+                [CURRENT_ROWS] => Self::Current,
+                ["empty"] => Self::Empty,
+                ["snapshot", id, part] => Self::Part(id.parse().ok()?, part.parse().ok()?),
+                ["from-oldest"] => Self::Changes(Start::Oldest, last),
+                ["from-snapshot", id] => Self::Changes(Start::RowsOf(id.parse().ok()?), last),
+                ["after-snapshot", id, number] => {
+                    let version = Version { id: id.parse().ok()?, sequence_number: number.parse().ok()? };
+                    Self::Changes(Start::After(version), last)
+                }
+                _ => return None,
+            })
         };
-        parsed.ok_or_else(|| Error::invalid(format!("{name:?} is not a split of an Iceberg table")))
+        parse().ok_or_else(|| Error::invalid(format!("{name:?} is not a split of an Iceberg table")))
     }
 
-    pub(super) fn has_changes(self) -> bool {
-        matches!(self, Self::RowsThenChanges(_) | Self::ChangesAfter(_))
+    fn name(self) -> String {
+        match self {
+            Self::Part(id, part) => format!("snapshot:{id}:{part:02}"),
+            Self::Current => CURRENT_ROWS.to_owned(),
+            Self::Changes(start, Some(last)) => format!("{}{UNTIL}{last}", Self::Changes(start, None).name()),
+            Self::Changes(Start::Oldest, None) => "from-oldest".to_owned(),
+            Self::Changes(Start::RowsOf(id), None) => format!("from-snapshot:{id}"),
+            Self::Changes(Start::After(it), None) => format!("after-snapshot:{}:{}", it.id, it.sequence_number),
+            Self::Empty => "empty".to_owned(),
+        }
     }
 
-    fn start(self, table: &TableMetadata, end: Option<u64>) -> Result<SplitPosition> {
-        let (name, offset) = match self {
-            Self::Part(id, part) => (format!("snapshot:{id}:{part:02}"), 0),
-            Self::Current => (CURRENT_ROWS.to_owned(), 0),
-            Self::RowsThenChanges(id) => (format!("from-snapshot:{id}"), 0),
-            Self::ChangesAfter(number) => (format!("after-sequence:{number}"), offset_after(number)?),
-            Self::Empty => ("empty".to_owned(), 0),
-        };
-        let mut position = SplitPosition::new(name, offset, end.map(|end| end.max(offset)));
+    pub(super) fn is_bounded(self) -> bool {
+        !matches!(self, Self::Changes(_, None))
+    }
+
+    /// Returns the cursor of a position in this split.
+    pub(super) fn cursor(self, position: &SplitPosition) -> Result<Cursor> {
+        let stored = Cursor::decode(&position.context.state, position.offset);
+        Ok(match self {
+            _ if stored.is_ok() || position.offset > 0 => stored?,
+            Self::Part(id, _) | Self::Changes(Start::RowsOf(id), _) => Cursor::before_rows_of(id),
+            Self::Changes(Start::After(version), _) => Cursor::at(version),
+            Self::Current | Self::Changes(Start::Oldest, _) | Self::Empty => Cursor::default(),
+        })
+    }
+
+    fn start(self, table: &TableMetadata) -> SplitPosition {
+        let mut position = SplitPosition::new(self.name(), 0, None);
         position.context.log_id = Some(table.table_uuid.clone());
-        Ok(position)
+        position
     }
 }
 
@@ -83,6 +103,7 @@ pub fn splits(table: &Table, restored: &[SplitPosition]) -> Result<Vec<SplitPosi
     let options = &table.handle.options;
     let metadata = &table.metadata;
     let reads_changes = ChangelogMode::of(options).is_some();
+    let is_bounded = options.kind.is_bounded(options);
     if reads_changes && metadata.format_version == 1 {
         return Err(crate::unsupported(
             "reading the changes of a table of format version 1",
@@ -93,14 +114,15 @@ pub fn splits(table: &Table, restored: &[SplitPosition]) -> Result<Vec<SplitPosi
         let start_of = |position: &SplitPosition| {
             check_same_table(table, position)?;
             let split = Split::parse(&position.split)?;
-            if split.has_changes() != reads_changes {
+            let has_same_kind = split == Split::Empty || matches!(split, Split::Changes(..)) == reads_changes;
+            if !has_same_kind || split.is_bounded() != is_bounded {
                 return Err(Error::new(
                     Code::FailedPrecondition,
                     "the snapshot reads the Iceberg table in another way",
                 )
                 .with_hint("Restore the original options, or start without the snapshot."));
             }
-            split.start(metadata, position.end)
+            Ok(split.start(metadata))
         };
         return restored.iter().map(start_of).collect();
     }
@@ -113,7 +135,7 @@ pub fn splits(table: &Table, restored: &[SplitPosition]) -> Result<Vec<SplitPosi
             Some(snapshot) => (0..PARTS).map(|part| Split::Part(snapshot.snapshot_id, part)).collect(),
             None => vec![Split::Empty],
         };
-        return parts.into_iter().map(|split| split.start(metadata, None)).collect();
+        return Ok(parts.into_iter().map(|split| split.start(metadata)).collect());
     }
     let last = by_id_or_tag(table, END)?.or(head);
     let history = metadata.history(table.handle.branch());
@@ -124,18 +146,27 @@ pub fn splits(table: &Table, restored: &[SplitPosition]) -> Result<Vec<SplitPosi
             Error::invalid(message).with_hint("Set 'branch' to one that has it, or read its rows with 'snapshot-id'.")
         );
     }
-    let last = last.map_or(0, |snapshot| snapshot.sequence_number);
-    let end = options.kind.is_bounded(options).then(|| offset_after(last)).transpose()?;
-    Ok(vec![first_changes(table, head)?.start(metadata, end)?])
+    let start = first_changes(table, if is_bounded { last } else { head })?;
+    let first_number = match start {
+        Start::Oldest => 0,
+        Start::RowsOf(id) => metadata.snapshot(id).map_or(0, |first| first.sequence_number),
+        Start::After(version) => version.sequence_number.saturating_add(1),
+    };
+    let split = match last.filter(|last| last.sequence_number >= first_number) {
+        _ if !is_bounded => Split::Changes(start, None),
+        Some(last) => Split::Changes(start, Some(last.snapshot_id)),
+        None => Split::Empty,
+    };
+    Ok(vec![split.start(metadata)])
 }
 
-fn first_changes(table: &Table, head: Option<&Snapshot>) -> Result<Split> {
+fn first_changes(table: &Table, head: Option<&Snapshot>) -> Result<Start> {
     let options = &table.handle.options;
     let history = table.metadata.history(table.handle.branch());
     let start = by_id_or_tag(table, START)?;
     let strategy = options.text(STARTING_STRATEGY).unwrap_or_default().trim_start_matches("INCREMENTAL_FROM_");
     let (snapshot, is_included) = match (strategy, options.text(START_TIMESTAMP)) {
-        ("SNAPSHOT_ID", _) if start.is_none() => return options.required(START[0]).map(|_| Split::Empty),
+        ("SNAPSHOT_ID", _) if start.is_none() => return options.required(START[0]).map(|_| Start::Oldest),
         ("SNAPSHOT_ID", _) => (start, true),
         ("SNAPSHOT_TIMESTAMP", _) | ("", Some(_)) => {
             let time_ms = options.required(START_TIMESTAMP).and(options.integer(START_TIMESTAMP, 0))?;
@@ -146,9 +177,9 @@ fn first_changes(table: &Table, head: Option<&Snapshot>) -> Result<Split> {
         ("LATEST_SNAPSHOT_EXCLUSIVE", _) => (head, false),
         ("EARLIEST_SNAPSHOT", _) => (history.last().copied(), true),
         ("", _) if start.is_some() => (start, false),
-        _ => return Ok(head.map_or(Split::ChangesAfter(0), |head| Split::RowsThenChanges(head.snapshot_id))),
+        _ => return Ok(head.map_or(Start::Oldest, |head| Start::RowsOf(head.snapshot_id))),
     };
-    let Some(snapshot) = snapshot else { return Ok(Split::ChangesAfter(0)) };
+    let Some(snapshot) = snapshot else { return Ok(Start::Oldest) };
     if snapshot.sequence_number == 0 {
         return Err(crate::unsupported(
             "starting at a snapshot of format version 1",
@@ -167,14 +198,14 @@ fn first_changes(table: &Table, head: Option<&Snapshot>) -> Result<Split> {
         && matches!(parent, Some(None))
         && !["SNAPSHOT_ID", "LATEST_SNAPSHOT"].contains(&strategy)
     {
-        return Ok(Split::RowsThenChanges(snapshot.snapshot_id));
+        return Ok(Start::RowsOf(snapshot.snapshot_id));
     }
-    Ok(Split::ChangesAfter(match parent {
-        _ if !is_included => snapshot.sequence_number,
-        Some(Some(parent)) => parent.sequence_number,
-        Some(None) => snapshot.sequence_number - 1,
-        None => 0,
-    }))
+    Ok(match (snapshot.parent_snapshot_id, parent.flatten()) {
+        _ if !is_included => Start::After(Version::of(snapshot)),
+        (_, Some(parent)) => Start::After(Version::of(parent)),
+        (Some(id), None) => Start::After(Version { id, sequence_number: snapshot.sequence_number - 1 }),
+        (None, None) => Start::RowsOf(snapshot.snapshot_id),
+    })
 }
 
 pub(super) fn chosen_snapshot(table: &Table) -> Result<Option<&Snapshot>> {
@@ -229,11 +260,9 @@ pub(super) fn check_same_table(table: &Table, position: &SplitPosition) -> Resul
 
 /// Returns the oldest snapshot that a reader needs from a position on.
 pub(crate) fn oldest_needed<'t>(table: &'t TableMetadata, position: &SplitPosition) -> Option<&'t Snapshot> {
-    match (Split::parse(&position.split).ok()?, sequence_before(position.offset)) {
-        (_, Some(number)) => {
-            table.snapshots.iter().filter(|it| it.sequence_number >= number).min_by_key(|it| it.sequence_number)
-        }
-        (Split::Part(id, _) | Split::RowsThenChanges(id), None) => table.snapshot(id),
-        _ => None,
+    match Split::parse(&position.split).ok()? {
+        Split::Part(id, _) => table.snapshot(id),
+        split @ Split::Changes(..) => split.cursor(position).ok()?.oldest_needed(table),
+        Split::Current | Split::Empty => None,
     }
 }

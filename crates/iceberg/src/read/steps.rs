@@ -1,4 +1,4 @@
-//! Lists the files of one step of a split. The list depends only on snapshots, because offsets count its rows.
+//! Lists the files of one step of a split. The list depends only on snapshots, because a cursor counts its rows.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use roaring::RoaringBitmap;
 use weir_connector_kinds::iceberg::ChangelogMode;
 use weir_types::{Code, Error, Result};
 
+use super::cursor::Version;
 use super::splits::PARTS;
 use crate::Table;
 use crate::data::ValueRange;
@@ -72,36 +73,29 @@ pub(super) fn of_rows(table: &Table, snapshot: &Snapshot, part: Option<usize>, r
     Ok(step)
 }
 
-/// Returns the first snapshot of the branch after a sequence number, with its changes.
-pub(super) fn of_changes(table: &Table, sequence_number: i64, mode: ChangelogMode) -> Result<Option<(i64, Step)>> {
+/// Returns the changes that lead from the snapshot `read` to `next`.
+pub(super) fn of_changes(table: &Table, read: Version, next: &Snapshot, mode: ChangelogMode) -> Result<Step> {
     let metadata = &table.metadata;
-    let history = metadata.history(table.handle.branch());
-    let Some(next) = history.into_iter().rfind(|snapshot| snapshot.sequence_number > sequence_number) else {
-        return Ok(None);
-    };
-    let parent = next.parent_snapshot_id.map(|id| metadata.snapshot(id));
-    let last_read = metadata.snapshots.iter().rfind(|snapshot| snapshot.sequence_number == sequence_number);
-    let follows_parent = match parent {
-        Some(Some(parent)) => parent.sequence_number == sequence_number,
-        Some(None) if next.sequence_number == sequence_number + 1 => true,
-        Some(None) => return Err(expired(table)),
-        None => sequence_number == 0,
-    };
+    let follows_parent = next.parent_snapshot_id == Some(read.id);
+    let has_gap = !follows_parent
+        && next.sequence_number > read.sequence_number
+        && next.parent_snapshot_id.is_some_and(|parent| metadata.snapshot(parent).is_none());
     let step = match next.operation() {
+        // The appends of expired snapshots cannot be told from the files of compactions.
+        _ if has_gap && mode != ChangelogMode::All => return Err(expired(table)),
         "append" if follows_parent || mode == ChangelogMode::SkipOverwrites => of_append(table, next)?,
         "replace" if follows_parent => Step::default(),
         _ if mode == ChangelogMode::SkipOverwrites => Step::default(),
-        _ if follows_parent => difference(table, parent.map(|it| it.ok_or_else(|| expired(table))).transpose()?, next)?,
-        // The table has been rolled back or replaced.
-        _ => difference(table, Some(last_read.ok_or_else(|| expired(table))?), next)?,
+        _ => difference(table, metadata.snapshot(read.id).ok_or_else(|| expired(table))?, next)?,
     };
     if mode == ChangelogMode::InsertOnly && step.pieces.iter().any(|(_, piece)| piece.is_retraction) {
-        let message = format!("snapshot {} of Iceberg table {} deletes rows", next.snapshot_id, table.handle.name);
+        let change = if next.sequence_number < read.sequence_number { "the rollback to snapshot" } else { "snapshot" };
+        let message = format!("{change} {} of Iceberg table {} deletes rows", next.snapshot_id, table.handle.name);
         return Err(Error::new(Code::FailedPrecondition, message).with_hint(
             "Read the table with 'changelog-mode' = 'all', or with 'skip-overwrites' to ignore such snapshots as Flink does.",
         ));
     }
-    Ok(Some((next.sequence_number, step)))
+    Ok(step)
 }
 
 pub(super) fn expired(table: &Table) -> Error {
@@ -123,9 +117,9 @@ fn of_append(table: &Table, snapshot: &Snapshot) -> Result<Step> {
 }
 
 /// Returns the rows that only `old` has, as retractions, and then those that only `new` has.
-fn difference(table: &Table, old: Option<&Snapshot>, new: &Snapshot) -> Result<Step> {
+fn difference(table: &Table, old: &Snapshot, new: &Snapshot) -> Result<Step> {
     let metadata = &table.metadata;
-    let sides = [table.files(old)?, table.files(Some(new))?];
+    let sides = [table.files(Some(old))?, table.files(Some(new))?];
     let indexes = sides.each_ref().map(|files| DeleteIndex::new(metadata, &files.deletes));
     let mut files = BTreeMap::<&str, [Option<&Arc<Entry>>; 2]>::new();
     for (side, all) in sides.iter().enumerate() {

@@ -55,7 +55,7 @@ impl TableWriter {
     pub fn new(table: Table, author: Author, declared: &ArrowSchema, key: &[usize]) -> Result<Self> {
         table.check_writable(declared)?;
         let metadata = &table.metadata;
-        let schema = metadata.schema();
+        let schema = table.bound_schema();
         let source_of = |field: &crate::metadata::PartitionField| {
             let path = schema.path_of(field.source_id)?;
             let siblings = [schema.fields.as_slice()].into_iter().chain(path.iter().map(|part| part.of.parts()));
@@ -234,7 +234,7 @@ impl TableWriter {
         if !self.open.contains_key(partition) {
             let entry = Entry { path: self.new_path(".parquet"), partition: partition.clone(), ..Entry::default() };
             self.open
-                .insert(partition.clone(), FileBuilder::new(&self.table, entry, &self.table.metadata.schema().fields)?);
+                .insert(partition.clone(), FileBuilder::new(&self.table, entry, &self.table.bound_schema().fields)?);
         }
         let Some(file) = self.open.get_mut(partition) else { return Ok(()) };
         file.add(rows)?;

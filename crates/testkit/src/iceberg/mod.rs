@@ -181,3 +181,33 @@ impl PyIceberg {
         String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
     }
 }
+
+/// An installation of ClickHouse.
+#[derive(Debug)]
+pub struct ClickHouse(PathBuf);
+
+impl ClickHouse {
+    /// Prints a message and returns `None` if it is not installed.
+    pub fn find() -> Option<Self> {
+        installed("chdb").map(Self)
+    }
+
+    /// Runs a query in which `#` stands for the table in a local directory, and returns its rows in the form of
+    /// [`RestCatalog::rows`].
+    ///
+    /// # Panics
+    /// If the query fails.
+    pub fn rows(&self, location: &str, query: &str) -> Vec<String> {
+        let directory = location.trim_start_matches("file:");
+        let mut python = Command::new(self.0.join("bin/python"));
+        // ClickHouse reads only below its working directory.
+        python.current_dir(directory).env("AWS_EC2_METADATA_DISABLED", "true");
+        python.args(["-c", "import chdb, sys; print(chdb.query(sys.argv[1], 'TSV'), end='')"]);
+        let output = started(python.arg(query.replace('#', &format!("icebergLocal('{directory}')"))).output());
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let mut rows =
+            Vec::from_iter(String::from_utf8_lossy(&output.stdout).lines().map(|row| row.replace('\t', "|")));
+        rows.sort();
+        rows
+    }
+}

@@ -3,10 +3,13 @@
 //! [`SettingName`] lists all of them with their purposes, and a [`Setting`] adds the type of the value. They are stored among
 //! the options under keys that no user can write, which is the form that the jobs of every release have.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::graph::ConnectorSpec;
+use crate::split_state::SplitState;
 
 /// The hosts that the table may connect to. Without the setting, it may connect to all.
 pub const HOSTS: Setting<String> = Setting::text(SettingName::Hosts);
@@ -28,6 +31,10 @@ pub const SESSION_TIME_ZONE: Setting<String> = Setting::text(SettingName::TimeZo
 pub const OVERWRITE: Setting<()> = Setting::flag(SettingName::Overwrite);
 /// Set while a source reads input again for an update. It then has no rate limit, and all of its input must still exist.
 pub const REPLAY: Setting<()> = Setting::flag(SettingName::Replay);
+/// The state of each split at the offset at which a replay ends, for a source whose offsets do not identify its rows.
+pub const REPLAY_ENDS: Setting<BTreeMap<String, SplitState>> = Setting::json(SettingName::ReplayEnds);
+/// Identifies the version of an external table's columns to which the declared names refer.
+pub const SCHEMA_VERSION: Setting<String> = Setting::text(SettingName::SchemaVersion);
 /// Set if a sink must receive each change of an upsert table, instead of the net change of a batch.
 pub const EVERY_CHANGE: Setting<()> = Setting::flag(SettingName::EveryChange);
 pub(super) const HALTED: Setting<()> = Setting::flag(SettingName::Halted);
@@ -62,6 +69,8 @@ pub enum SettingName {
     CountsRows,
     EventSource,
     EveryChange,
+    ReplayEnds,
+    SchemaVersion,
 }
 
 /// The reason why a table has a setting, from which follows whether a change of it matters.
@@ -78,7 +87,7 @@ pub enum SettingPurpose {
 }
 
 /// The stored key and the purpose of every setting.
-const SETTINGS: [(SettingName, &str, SettingPurpose); 25] = [
+const SETTINGS: [(SettingName, &str, SettingPurpose); 27] = [
     (SettingName::Hosts, "$hosts", SettingPurpose::Restriction),
     (SettingName::Roots, "$roots", SettingPurpose::Restriction),
     (SettingName::CloudIdentity, "$identity", SettingPurpose::Restriction),
@@ -104,6 +113,8 @@ const SETTINGS: [(SettingName, &str, SettingPurpose); 25] = [
     (SettingName::CountsRows, "$counts-rows", SettingPurpose::Rows),
     (SettingName::EventSource, "$event-source", SettingPurpose::Operation),
     (SettingName::EveryChange, "$every-change", SettingPurpose::Operation),
+    (SettingName::ReplayEnds, "$replay-ends", SettingPurpose::Rows),
+    (SettingName::SchemaVersion, "$schema-version", SettingPurpose::Operation),
 ];
 
 impl SettingName {
@@ -217,6 +228,6 @@ mod tests {
     #[test]
     fn every_name_has_its_own_row() {
         assert!(SETTINGS.iter().enumerate().all(|(index, (name, ..))| *name as usize == index));
-        assert_eq!(SettingName::EveryChange as usize + 1, SETTINGS.len());
+        assert_eq!(SettingName::SchemaVersion as usize + 1, SETTINGS.len());
     }
 }

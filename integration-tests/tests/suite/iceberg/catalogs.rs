@@ -20,6 +20,8 @@ fn tables_follow_their_statements(cluster: &Cluster, read: impl Fn() -> Vec<Stri
     within("ALTER TABLE orders MODIFY id BIGINT; ALTER TABLE orders RENAME note TO title; ALTER TABLE orders DROP old");
     within("ALTER TABLE orders ADD total DECIMAL(9, 2); ALTER TABLE orders SET ('partitioned-by' = 'bucket(2, id)')");
     fails(cluster, "ALTER TABLE lake.shop.orders MODIFY title INT", "may not fit");
+    fails(cluster, "ALTER TABLE lake.shop.orders MODIFY total DECIMAL(12, 4)", "may not fit");
+    fails(cluster, "ALTER TABLE lake.shop.orders ADD id_bucket INT", "a field of the partitioning");
     run(cluster, "INSERT INTO lake.shop.orders VALUES (2, 'c', 1.5), (5000000000, 'd', 2)");
     assert_eq!(read(), ["1|a|null", "2|c|1.50", "5000000000|d|2.00"]);
     let shown = cluster.weir(&["sql", "-e", "SHOW CREATE TABLE lake.shop.orders"]).stdout;

@@ -1,6 +1,6 @@
 //! Tests reads of the tables that other engines write.
 
-use super::{Lake, fails};
+use super::{FREQUENT_CHECKPOINTS, Lake, fails};
 use crate::support::capture::becomes;
 
 #[test]
@@ -90,9 +90,13 @@ fn a_streaming_read_retracts_the_rows_of_equality_deletes_and_overwrites() {
         "table = catalog.load_table('db.t')\n\
          table.manage_snapshots().rollback_to_snapshot(table.snapshots()[0].snapshot_id).commit()",
     );
-    becomes(true, || lake.show(job).to_string().contains("has been rolled back"));
+    becomes(["0|3|60"], || lake.catalog.rows("db.total"));
+    // The new aggregate reads the table again, up to the position after the rollback.
+    let changed = format!("{FREQUENT_CHECKPOINTS} {}", script.replace("SUM(v)", "MAX(v)"));
+    lake.cluster.weir_json(&["update", job, &lake.cluster.write("changed.sql", &changed)]);
+    becomes(["0|3|30"], || lake.catalog.rows("db.total"));
     lake.catalog.upsert("db.t", "id", &["+|5|50"]);
-    becomes(["0|4|110"], || lake.catalog.rows("db.total"));
+    becomes(["0|4|50"], || lake.catalog.rows("db.total"));
 }
 
 #[test]

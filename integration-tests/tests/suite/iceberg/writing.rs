@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use weir_testkit::iceberg::CommitFault;
+use weir_testkit::iceberg::{ClickHouse, CommitFault};
 
 use super::{CHANGES, Lake};
 use crate::support::capture::becomes;
@@ -126,6 +126,14 @@ fn upserts_survive_kills_lost_responses_and_other_writers() {
     }
     lake.cluster.weir_json(&["cancel", job]);
     becomes([""; 0], || lake.catalog.leftovers("db.positions"));
+    let Some(clickhouse) = ClickHouse::find() else { return };
+    for table in ["db.positions", "db.vectors"] {
+        let metadata = lake.catalog.metadata(table);
+        let location = metadata["location"].as_str().expect("a location");
+        assert_eq!(clickhouse.rows(location, "SELECT id, v FROM #"), model.rows());
+        // ClickHouse counts from the metadata.
+        assert_eq!(clickhouse.rows(location, "SELECT count() FROM #"), [model.0.len().to_string()]);
+    }
 }
 
 #[test]
@@ -194,4 +202,36 @@ fn a_savepoint_tags_its_output_and_its_input_until_it_is_deleted() {
     becomes(json!(["main"]), || {
         json!(Vec::from_iter(lake.catalog.metadata("db.raw")["refs"].as_object().expect("refs").keys()))
     });
+}
+
+#[test]
+fn a_job_keeps_its_columns_after_another_engine_has_renamed_them() {
+    let Some(mut lake) = Lake::start() else { return };
+    let insert = |lake: &Lake, id: i32| lake.append(&[json!({"op": "c", "after": {"id": id, "v": id * 10}})]);
+    insert(&lake, 1);
+    lake.sql("CREATE TABLE lake.db.t (id BIGINT, v INT, PRIMARY KEY (id) NOT ENFORCED)");
+    let writer = format!("{CHANGES} INSERT INTO lake.db.t SELECT * FROM changes");
+    let job = &lake.submit(&writer, &[]);
+    lake.submit(
+        "CREATE TABLE lake.db.copy (id BIGINT, v INT, PRIMARY KEY (id) NOT ENFORCED);
+         INSERT INTO lake.db.copy SELECT * FROM lake.db.t
+         /*+ OPTIONS('streaming' = 'true', 'monitor-interval' = '100 ms', 'split-size' = '1', 'cache-enabled' = 'false') */",
+        &[],
+    );
+    becomes(["1|10"], || lake.catalog.rows("db.copy"));
+    lake.python(
+        "from pyiceberg.types import *\n\
+         def alter(change):\n for attempt in range(9):\n  try: return change(catalog.load_table('db.t').update_schema()).commit()\n  \
+         except Exception as error: print(error)\n\
+         alter(lambda it: it.rename_column('id', 'key').rename_column('v', 'v_old'))\n\
+         alter(lambda it: it.add_column('v', IntegerType()).update_column('v_old', LongType()))",
+    );
+    lake.cluster.kill("tm-1");
+    lake.cluster.restart("tm-1");
+    insert(&lake, 2);
+    becomes(["1|10", "2|20"], || lake.catalog.rows("db.copy"));
+    lake.cluster.weir_json(&["suspend", job]);
+    lake.cluster.weir_json(&["resume", job]);
+    insert(&lake, 3);
+    becomes(["1|10|null", "2|20|null", "3|30|null"], || lake.catalog.rows("db.t"));
 }

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_operators::element::Watermark;
 use weir_types::connector::Replay;
-use weir_types::connector::settings::REPLAY;
+use weir_types::connector::settings::{REPLAY, REPLAY_ENDS};
 use weir_types::graph::{OperatorSpec, SourceSpec};
 use weir_types::ids::{BarrierId, OperatorUid, SubtaskIndex};
 use weir_types::snapshot::{Barrier, BarrierPurpose, SplitPosition};
@@ -264,6 +264,9 @@ impl SourceReader {
         let Some(follower) = &mut self.pairing.follower else { return Ok(()) };
         let Some(mark) = follower.marks.borrow_and_update().clone() else { return Ok(()) };
         let mut context = follower.context.clone();
+        let with_state = mark.positions.iter().filter(|(_, position)| !position.context.state.is_empty());
+        let ends = with_state.map(|(split, position)| (split.clone(), position.context.state.clone()));
+        context.spec.connector.set(&REPLAY_ENDS, &ends.collect());
         for (index, (split, round)) in self.splits.iter_mut().zip(&mut context.splits).enumerate() {
             let own = &mut split.position;
             let target = mark
