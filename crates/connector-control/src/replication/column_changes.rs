@@ -44,7 +44,18 @@ pub(super) async fn statement(
 /// MySQL prints the character set, the collation and `NOT NULL` in this order, and before any attribute that has a string.
 fn mysql_definition(type_name: &str, attributes: &str, change: ColumnChange<'_>) -> String {
     match change {
-        ColumnChange::Type(new) => format!("{new}{attributes}"),
+        ColumnChange::Type(new) => {
+            // The current time in a default must have the precision of its column.
+            let precision = new.find('(').map_or("", |start| &new[start..]);
+            let (values, comment) = attributes.split_at(attributes.find(" COMMENT '").unwrap_or(attributes.len()));
+            let is_time = |word: &str| {
+                (new.starts_with("datetime") || new.starts_with("timestamp"))
+                    && word.to_lowercase().starts_with("current_timestamp")
+            };
+            let now = format!("CURRENT_TIMESTAMP{precision}");
+            let words = values.split(' ').map(|word| if is_time(word) { &now } else { word });
+            format!("{new}{}{comment}", Vec::from_iter(words).join(" "))
+        }
         ColumnChange::Nullable => format!("{type_name}{}", attributes.replacen(" NOT NULL", " NULL", 1)),
         ColumnChange::Collation(new) => {
             let others = [" CHARACTER SET ", " COLLATE "].into_iter().fold(attributes, |rest, keyword| {

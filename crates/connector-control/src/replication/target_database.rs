@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use weir_connector_kinds::replication::{
-    ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior, source_dialect,
+    BEHAVIOR, ReplicatedColumn, ReplicatedTable, Replication, RetiredObject, SchemaChangeBehavior, source_dialect,
 };
 use weir_database_client::{ColumnDescription, Dialect, Session, TableDescription, TableName, ValueType};
 use weir_types::graph::ConnectorSpec;
@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 use super::column_changes::{self, ColumnChange};
 use super::ownership::OwnerMarks;
 use super::target_system::TargetSystem;
-use super::types::{can_hold, definition, described, drops_fractions, is_user_type, postgres_type};
+use super::types::{can_hold, definition, described, is_padded, is_user_type, postgres_type, rounds};
 use super::user_types;
 use crate::jdbc::counted_rows;
 
@@ -35,7 +35,7 @@ pub(super) struct TargetDatabase {
     marks: OwnerMarks,
     /// Whether the source is in the same database. A column of one of its types would then block its `DROP TYPE`.
     shares_types: bool,
-    is_between_mysql: bool,
+    source_dialect: Dialect,
     warnings: Vec<String>,
 }
 
@@ -56,7 +56,7 @@ impl TargetDatabase {
             collation,
             marks: OwnerMarks::of(source),
             shares_types: false,
-            is_between_mysql: dialect == Dialect::MySql && source_dialect(source)?.0 == dialect,
+            source_dialect: source_dialect(source)?.0,
             warnings: Vec::new(),
         })
     }
@@ -153,7 +153,7 @@ impl TargetDatabase {
         (table, existing): (&ReplicatedTable, &TableDescription),
         (column, found): (&ReplicatedColumn, &ColumnDescription),
         retired: Option<&RetiredObject>,
-        is_written: bool,
+        written: Option<&ReplicatedColumn>,
     ) -> Result<bool> {
         let mut wanted = described(self.dialect, column);
         let name = self.dialect.quote_table(&existing.name);
@@ -161,31 +161,38 @@ impl TargetDatabase {
             return Ok(true);
         }
         let is_owned = self.owns(table, &name).await?;
-        if self.is_between_mysql && !is_owned {
+        let source = ColumnDescription::new(self.source_dialect, &column.name, &column.source_type);
+        if [self.source_dialect, self.dialect] == [Dialect::MySql; 2] && !is_owned {
             // Weir's own types would replace those of a dump, such as ENUM.
-            wanted = ColumnDescription::new(self.dialect, &column.name, &column.source_type);
+            wanted.clone_from(&source);
         }
-        if can_hold(found, &wanted) {
+        // Another string type would store the padding of `char(n)` as a part of the value.
+        let follows_source = is_owned || written.is_some_and(|old| old.target_type == found.type_name);
+        let gains_padding = follows_source && is_padded(&wanted) && !is_padded(found) && can_hold(found, &wanted);
+        if can_hold(found, &wanted) && !gains_padding {
             return Ok(true);
         }
-        if can_hold(&wanted, found) {
+        if gains_padding || can_hold(&wanted, found) {
             let change = ColumnChange::Type(&wanted.type_name);
             let statement = column_changes::statement(&mut self.session, &name, found, change).await?;
-            return self.try_execute(&statement).await.map(|_| true);
+            let hint = format!("Remove what prevents this statement, such as a foreign key of the column: {statement}");
+            return self.try_execute(&statement).await.map(|_| true).map_err(|error| error.with_hint(hint));
         }
         // An abandoned plan or an earlier job has added the column with the type that the source had then.
         let is_chosen =
             is_user_type(found) || (found.value_type == ValueType::Other && wanted.value_type == ValueType::Text);
-        let outdated = (is_owned && !is_written && !is_chosen && !table.key.contains(&column.name))
+        let outdated = (is_owned && written.is_none() && !is_chosen && !table.key.contains(&column.name))
             .then(|| RetiredObject { target: name, column: Some(column.name.clone()), droppable: None, renamed: None });
         if let Some(retired) = retired.or(outdated.as_ref()) {
             return self.set_aside(existing, retired).await.map(|()| false);
         }
         // Without a key, different rows could become equal, and the deletion of one would delete both.
-        if (table.key.is_empty() && !is_user_type(found)) || drops_fractions(found, &wanted) {
+        if (table.key.is_empty() && !is_user_type(found)) || rounds(found, &source) {
             let message = format!("column {} has the type {}, which changes values", column.name, found.type_name);
-            return Err(Error::new(Code::FailedPrecondition, message)
-                .with_hint(format!("Give the target's column the type {}.", wanted.type_name)));
+            return Err(Error::new(Code::FailedPrecondition, message).with_hint(format!(
+                "Give the target's column the type {}. With '{BEHAVIOR}' = 'ignore', it is used as it is.",
+                wanted.type_name
+            )));
         }
         // The owner of the target has chosen this type, and the sink checks whether it can write it.
         Ok(true)
@@ -450,11 +457,9 @@ impl TargetSystem for TargetDatabase {
                 .column(&column.name)
                 .ok()
                 .filter(|found| found.name == column.name || table.column(&found.name).is_none());
-            let is_written = written.is_some_and(|old| old.column(&column.name).is_some());
+            let written = written.and_then(|old| old.column(&column.name));
             if let Some(found) = found
-                && self
-                    .adapt_column((table, &existing), (column, found), retired(Some(&column.name)), is_written)
-                    .await?
+                && self.adapt_column((table, &existing), (column, found), retired(Some(&column.name)), written).await?
             {
                 continue;
             }

@@ -198,7 +198,7 @@ pub fn check_not_prefilled(plan: &Replication) -> Result<()> {
         return Ok(());
     }
     let names = discovery::listed(&plan.prefilled);
-    let message = format!("targets had rows before their first copy, and keep those that the source lacks: {names}");
+    let message = format!("targets had rows when their copy began, and keep those that the source lacks: {names}");
     Err(Error::new(Code::FailedPrecondition, message).with_hint(format!(
         "`weir resync JOB --prune` deletes such rows. If other programs write these targets, update the job with \
          '{EXISTING_ROWS}' = 'keep'."

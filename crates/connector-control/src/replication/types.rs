@@ -167,9 +167,6 @@ pub(super) fn described(dialect: Dialect, column: &ReplicatedColumn) -> ColumnDe
 /// Returns whether the column `wide` of a target can store every value of the column `narrow` unchanged.
 pub(super) fn can_hold(wide: &ColumnDescription, narrow: &ColumnDescription) -> bool {
     use ValueType::{Bytes, Decimal, Double, Float, Instant, Integer, Other, Text, Time, Timestamp};
-    let is_padded = |column: &ColumnDescription| {
-        ["character(", "char(", "binary("].iter().any(|name| column.type_name.starts_with(name))
-    };
     match (&wide.value_type, &narrow.value_type) {
         _ if wide.type_name == narrow.type_name => true,
         (Integer(_), Integer(_)) if wide.type_name.contains("unsigned") && !narrow.type_name.contains("unsigned") => {
@@ -206,10 +203,26 @@ fn capacity(column: &ColumnDescription) -> u64 {
     }
 }
 
-/// Returns whether a target's column would round the values of another to integers, which MySQL does without an error.
-pub(super) fn drops_fractions(target: &ColumnDescription, source: &ColumnDescription) -> bool {
-    use ValueType::{Decimal, Double, Float, Integer};
-    matches!((&target.value_type, &source.value_type), (Integer(_), Float | Double | Decimal(None | Some((_, 1..)))))
+/// Returns whether a column pads its values to a fixed length.
+pub(super) fn is_padded(column: &ColumnDescription) -> bool {
+    ["character(", "char(", "binary("].iter().any(|name| column.type_name.starts_with(name))
+}
+
+/// Returns whether a target's column would round the values of a source's column, which databases do without an error.
+pub(super) fn rounds(target: &ColumnDescription, source: &ColumnDescription) -> bool {
+    use ValueType::{Date, Decimal, Double, Float, Instant, Integer, Timestamp};
+    match (&target.value_type, &source.value_type) {
+        (Integer(_) | Decimal(Some(_)), Float | Double | Decimal(None))
+        | (Float | Double, Decimal(None))
+        | (Date, Timestamp(_) | Instant(_)) => true,
+        (Integer(_), Decimal(Some((_, scale)))) => *scale > 0,
+        (Decimal(Some((_, kept))), Decimal(Some((_, scale)))) => kept < scale,
+        (Float, Decimal(Some((digits, _)))) => *digits > f32::DIGITS,
+        (Double, Decimal(Some((digits, _)))) => *digits > f64::DIGITS,
+        (Float, Integer(bits)) => *bits > f32::MANTISSA_DIGITS,
+        (Double, Integer(bits)) => *bits > f64::MANTISSA_DIGITS,
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -150,7 +150,7 @@ pub fn server_error(sqlstate: &str, message: &str) -> Error {
         ("28", _) => Code::Unauthenticated,
         (_, "42501") if !message.contains("violates row-level security") => Code::PermissionDenied,
         (_, "3D000" | "3F000" | "42P01" | "42704") => Code::NotFound,
-        (_, "42710" | "42P07" | "23505" | "21000") => Code::AlreadyExists,
+        (_, "42710" | "42P07" | "23505" | "23P01" | "21000") => Code::AlreadyExists,
         ("53" | "54", _) if sqlstate != "54000" => Code::ResourceExhausted,
         ("55" | "58" | "0A", _) => Code::FailedPrecondition,
         (class, _) => {

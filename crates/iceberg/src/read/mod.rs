@@ -223,7 +223,7 @@ impl Scan {
         };
         let message = format!("column {} of Iceberg table {} has been dropped", dropped.name, self.table.handle.name);
         Err(Error::new(Code::FailedPrecondition, message)
-            .with_hint("Resume the job with a script that does not read it."))
+            .with_hint("Update the job with a script that does not read it."))
     }
 
     /// Returns the snapshot to which the open or the next step leads.

@@ -114,6 +114,8 @@ fn postgres_collations_and_exclusion_constraints_are_copied() {
              EXCLUDE USING gist (stay WITH &&));
          ALTER TABLE shop.t REPLICA IDENTITY USING INDEX t_code_key; INSERT INTO shop.t VALUES (1, 1, 'a', '[1,5)')",
     );
+    // A table that was set aside has the name of a constraint.
+    site.server.sql("CREATE TABLE copy.old (email TEXT CONSTRAINT t_email_key UNIQUE)");
     site.cluster.weir_json(&["cutover", job]);
     assert_eq!(site.cluster.weir_json(&["cutover", job, "--plan"])["steps"], serde_json::json!([]));
     for row in ["1, 2, 'b', NULL", "2, 1, 'b', NULL", "2, 2, 'A', NULL", "2, 2, 'b', '[4,6)'"] {
@@ -127,11 +129,13 @@ fn mariadb_collations_are_copied() {
     let Some(site) = &Site::start(Product::MariaDb) else { return };
     let job = &replicated(
         site,
-        "CREATE TABLE shop.t (id VARCHAR(9) PRIMARY KEY, email VARCHAR(9) UNIQUE); INSERT INTO shop.t VALUES ('k', 'a')",
+        "CREATE TABLE shop.t (id VARCHAR(9) PRIMARY KEY, email VARCHAR(9) UNIQUE, size INT AS (LENGTH(email)) STORED);
+         INSERT INTO shop.t (id, email) VALUES ('k', 'a')",
     );
-    site.cluster.weir_json(&["cutover", job]);
-    for row in ["'K', 'b'", "'l', 'A'"] {
+    let ran = site.cluster.weir(&["cutover", job]);
+    assert!(ran.code == 0 && ran.stdout.contains("generated column size of table shop.t: skipped"), "{}", ran.stdout);
+    for row in ["'K', 'b', 1", "'l', 'A', 1"] {
         assert!(site.server.try_sql(&format!("INSERT INTO copy.t VALUES ({row})")).is_err(), "{row}");
     }
-    site.server.sql("INSERT INTO copy.t VALUES ('l', 'b')");
+    site.server.sql("INSERT INTO copy.t VALUES ('l', 'b', 1)");
 }

@@ -72,7 +72,8 @@ fn columns_keep_their_definitions_and_triggers_are_rejected(product: Product) {
     create_twice(
         site,
         "CREATE TABLE #.t (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(300) NOT NULL DEFAULT 'a, b', code BINARY(2) UNIQUE,
-             state ENUM('new', 'done') NOT NULL DEFAULT 'new' COMMENT 'NOT NULL', body TEXT NOT NULL, KEY (name));
+             state ENUM('new', 'done') NOT NULL DEFAULT 'new' COMMENT 'NOT NULL', body TEXT NOT NULL, KEY (name),
+             at DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP);
          CREATE TRIGGER #.stamp BEFORE INSERT ON #.t FOR EACH ROW SET NEW.body = CONCAT(NEW.body, '!')",
     );
     site.server.sql("INSERT INTO shop.t (body) VALUES ('one')");
@@ -94,7 +95,8 @@ fn columns_keep_their_definitions_and_triggers_are_rejected(product: Product) {
     await_equal(site, job, all);
     site.server.sql(
         "ALTER TABLE shop.t MODIFY id BIGINT AUTO_INCREMENT, MODIFY name VARCHAR(400) NOT NULL DEFAULT 'a, b',
-             MODIFY state ENUM('new', 'done', 'lost') NOT NULL DEFAULT 'new' COMMENT 'NOT NULL', MODIFY body MEDIUMTEXT NOT NULL;
+             MODIFY state ENUM('new', 'done', 'lost') NOT NULL DEFAULT 'new' COMMENT 'NOT NULL', MODIFY body MEDIUMTEXT NOT NULL,
+             MODIFY at DATETIME(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6) ON UPDATE CURRENT_TIMESTAMP(6);
          INSERT INTO shop.t (name, state, body) VALUES (REPEAT('n', 400), 'lost', 'two')",
     );
     await_equal(site, job, all);
@@ -114,16 +116,19 @@ fn mysql_columns_keep_their_definitions_and_triggers_are_rejected() {
 fn a_column_with_an_outdated_type_is_replaced_or_rejected() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
     site.server.sql(
-        "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY, price INT, code CHAR(5)); INSERT INTO shop.t VALUES (1, 1, 'a');
+        "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY, price INT, code CHAR(5), tag VARCHAR(5));
+         INSERT INTO shop.t VALUES (1, 1, 'a', 'b');
          CREATE TABLE shop.zeros (v FLOAT8); ALTER TABLE shop.zeros REPLICA IDENTITY FULL;
          INSERT INTO shop.zeros VALUES ('0'), ('-0'), ('-0'), (0.1::float8 + 0.2), ('NaN')",
     );
     let script = statement(site, "", &copy_in(&site.server));
     let job = &submit(&site.cluster, &script, &[]);
-    let all = "SELECT price, octet_length(code) FROM #.t; SELECT v::text FROM #.zeros ORDER BY 1";
+    let all = "SELECT price, octet_length(code), tag = 'b' FROM #.t; SELECT v::text FROM #.zeros ORDER BY 1";
     await_equal(site, job, all);
-    site.server
-        .sql("DELETE FROM shop.zeros WHERE v::text = '0' OR v > 0.3; ALTER TABLE shop.t ALTER code TYPE VARCHAR(5)");
+    site.server.sql(
+        "DELETE FROM shop.zeros WHERE v::text = '0' OR v > 0.3;
+         ALTER TABLE shop.t ALTER code TYPE VARCHAR(5), ALTER tag TYPE CHAR(5)",
+    );
     await_equal(site, job, all);
     site.cluster.weir_json(&["cancel", job]);
 
@@ -131,6 +136,22 @@ fn a_column_with_an_outdated_type_is_replaced_or_rejected() {
     let job = &submit(&site.cluster, &script, &[]);
     becomes(["12.75"], || site.server.sql("SELECT price FROM copy.t"));
     site.cluster.weir_json(&["cancel", job]);
-    site.server.sql("DROP TABLE copy.t; CREATE TABLE copy.t (id INT PRIMARY KEY, price INT)");
-    site.fails(&script, "column price has the type integer, which changes values");
+    for type_name in ["integer", "numeric(20,1)", "real"] {
+        site.server.sql(&format!("DROP TABLE copy.t; CREATE TABLE copy.t (id INT PRIMARY KEY, price {type_name})"));
+        site.fails(&script, &format!("column price has the type {type_name}, which changes values"));
+    }
+}
+
+#[test]
+fn rows_exchange_their_ranges_under_an_exclusion_constraint() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    create_twice(site, "CREATE TABLE #.t (id INT PRIMARY KEY, stay INT4RANGE, EXCLUDE USING gist (stay WITH &&))");
+    site.server.sql("INSERT INTO shop.t VALUES (1, '[1,3)'), (2, '[3,5)')");
+    let job = &submit(&site.cluster, &statement(site, "", &copy_in(&site.server)), &[]);
+    await_equal(site, job, "SELECT * FROM #.t ORDER BY id");
+    site.server.sql(
+        "UPDATE shop.t SET stay = '[8,9)' WHERE id = 1; UPDATE shop.t SET stay = '[1,3)' WHERE id = 2;
+         UPDATE shop.t SET stay = '[3,5)' WHERE id = 1",
+    );
+    await_equal(site, job, "SELECT * FROM #.t ORDER BY id");
 }

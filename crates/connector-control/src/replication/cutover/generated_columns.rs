@@ -1,6 +1,6 @@
 //! Adds PostgreSQL's generated columns to a target. Their values are not replicated, because the log may lack them.
 
-use weir_database_client::Dialect;
+use weir_database_client::{ColumnDescription, Dialect};
 use weir_types::Result;
 
 use super::{Cutover, TablePair, unsupported};
@@ -9,12 +9,16 @@ impl Cutover<'_> {
     pub(super) async fn copy_generated_columns(&mut self, pair: &TablePair<'_>) -> Result<()> {
         let is_selected = self.plan.discovery.column_filter()?;
         for column in pair.source.columns.iter().filter(|column| column.is_generated) {
-            if pair.target.column(&column.name).is_ok() || !is_selected(pair.table, &column.name) {
+            // The values of MySQL's generated columns are replicated into an ordinary one.
+            let is_done = |found: &ColumnDescription| found.is_generated || column.dialect == Dialect::Postgres;
+            if pair.target.column(&column.name).is_ok_and(is_done) || !is_selected(pair.table, &column.name) {
                 continue;
             }
             let statements = match self.is_between_postgres() {
                 true => self.additions(pair, &column.name).await,
-                false => Err(unsupported("its expression is in the source's dialect")),
+                false => Err(unsupported(
+                    "only PostgreSQL's expressions are copied, so the target does not compute its values",
+                )),
             };
             let object = format!("generated column {} of table {}", column.name, pair.table.qualified_name());
             self.run(object, statements, Vec::new()).await?;

@@ -22,7 +22,7 @@ const POSTGRES_INDEXES: &str = "
              JOIN pg_attribute ON attrelid = indrelid AND attnum = number WHERE place <= indnkeyatts)
         ELSE '[]' END,
         substr(definition, strpos(definition, qualified || 'USING ') + length(qualified)),
-        coalesce((SELECT concat('UNIQUE USING INDEX ', quote_ident(i.relname), CASE WHEN condeferrable THEN ' DEFERRABLE' END,
+        coalesce((SELECT concat('UNIQUE', CASE WHEN condeferrable THEN ' DEFERRABLE' END,
             CASE WHEN condeferred THEN ' INITIALLY DEFERRED' END)
          FROM pg_constraint WHERE conindid = indexrelid AND contype = 'u' AND t.relkind = 'r'),
             (SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conindid = indexrelid AND contype = 'x'), '')
@@ -40,7 +40,7 @@ struct Index {
     columns: Vec<(String, Option<u64>)>,
     /// The part of PostgreSQL's `CREATE INDEX` after the table.
     definition: Option<String>,
-    /// The definition of the PostgreSQL constraint that owns the index.
+    /// The definition of the PostgreSQL constraint that owns the index. That of a unique one has no columns.
     constraint: Option<String>,
 }
 
@@ -85,7 +85,10 @@ impl Index {
         let create = if self.is_unique { "CREATE UNIQUE INDEX" } else { "CREATE INDEX" };
         let name = dialect.quote(name);
         if let (Some(definition), Dialect::Postgres) = (&self.definition, dialect) {
-            let constraint = self.constraint.iter().map(|it| format!("ALTER TABLE {table} ADD CONSTRAINT {name} {it}"));
+            let constraint = self.constraint.iter().map(|constraint| match constraint.strip_prefix("UNIQUE") {
+                Some(timing) => format!("ALTER TABLE {table} ADD CONSTRAINT {name} UNIQUE USING INDEX {name}{timing}"),
+                None => format!("ALTER TABLE {table} ADD CONSTRAINT {name} {constraint}"),
+            });
             let index = self.exclusion().is_none().then(|| format!("{create} {name} ON {table} {definition}"));
             return Ok(index.into_iter().chain(constraint).collect());
         }
