@@ -26,7 +26,7 @@ pub(super) async fn statement(
             (ColumnChange::Type(new), Some(collation)) => format!("TYPE {new} COLLATE {collation}"),
             (ColumnChange::Type(new), None) => format!("TYPE {new}"),
             (ColumnChange::Collation(new), _) => format!("TYPE {type_name} COLLATE {new}"),
-            (ColumnChange::Nullable, _) => "DROP NOT NULL".to_owned(),
+            (ColumnChange::Nullable, _) => format!("DROP IDENTITY IF EXISTS, ALTER COLUMN {name} DROP NOT NULL"),
         };
         return Ok(format!("ALTER TABLE {table} ALTER COLUMN {name} {action}"));
     }

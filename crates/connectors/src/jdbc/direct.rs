@@ -12,21 +12,21 @@ use weir_types::{Code, Error, Result};
 use super::bisection::Bisection;
 use super::changes::Method;
 use super::column_types::ColumnTypes;
-use super::link::{ForeignKeysRequest, LeasedTransaction, Link, Transaction};
+use super::link::{CascadeRequest, LeasedTransaction, Link, Transaction};
 use crate::deferred_deletes::DeferredDeletes;
 
 pub(super) struct DirectWriter {
     context: SinkContext,
     target: Target,
     deferred: Option<DeferredDeletes>,
-    /// Whether the database applies a foreign key from the table to itself. Only a delete makes it necessary to ask.
-    references_itself: Option<bool>,
+    /// Whether a delete changes other rows of the table. Only a delete makes it necessary to ask.
+    deletes_cascade: Option<bool>,
 }
 
 impl DirectWriter {
     pub(super) fn new(context: &SinkContext, target: Target) -> Self {
-        let references_itself = ignores_foreign_keys(&context.spec.connector).then_some(false);
-        Self { context: context.clone(), target, deferred: DeferredDeletes::of(context), references_itself }
+        let deletes_cascade = ignores_foreign_keys(&context.spec.connector).then_some(false);
+        Self { context: context.clone(), target, deferred: DeferredDeletes::of(context), deletes_cascade }
     }
 
     /// Returns when [`DirectWriter::write_deferred`] must be called, unless a barrier comes first.
@@ -35,11 +35,16 @@ impl DirectWriter {
     }
 
     pub(super) async fn write(&mut self, link: &mut Link, mut batch: Batch) -> Result<()> {
-        if self.references_itself.is_none()
-            && batch.ops.as_ref().is_some_and(|ops| ops.contains(&(RowOp::Delete as u8)))
+        if self.deletes_cascade.is_none() && batch.ops.as_ref().is_some_and(|ops| ops.contains(&(RowOp::Delete as u8)))
         {
-            let keys = link.run(&mut ForeignKeysRequest(&self.target.name)).await?;
-            self.references_itself = Some(keys.iter().any(|key| key.parent == self.target.name));
+            let cascades = link.run(&mut CascadeRequest(&self.target.name)).await?;
+            if cascades && self.context.parallelism > 1 {
+                let message = format!("a delete cascades within database table {}", self.target.name);
+                return Err(Error::invalid(message)
+                    .with_detail("It could remove rows that another subtask is about to move.")
+                    .with_hint("Give the table 'sink.parallelism' = '1'."));
+            }
+            self.deletes_cascade = Some(cascades);
         }
         if let Some(deferred) = &mut self.deferred {
             batch = deferred.absorb(&batch)?;
@@ -86,11 +91,11 @@ impl DirectWriter {
             return Ok(());
         }
         let statements = |method: Method| method.statements(&self.target, batch, OtherSpelling::Reject);
-        let references_itself = self.references_itself == Some(true);
-        let usual = if references_itself { Method::DeletesLast } else { Method::Bulk };
+        let deletes_cascade = self.deletes_cascade == Some(true);
+        let usual = if deletes_cascade { Method::DeletesLast } else { Method::Bulk };
         let first = self.commit(link, &statements(usual)?).await;
         if is_conflict(&first) {
-            for method in if references_itself { vec![Method::Unreduced] } else { Method::fallbacks(&self.target) } {
+            for method in if deletes_cascade { vec![Method::Unreduced] } else { Method::fallbacks(&self.target) } {
                 let result = self.commit(link, &statements(method)?).await;
                 if !is_conflict(&result) {
                     return result;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
 use weir_connector_kinds::jdbc::{LOCK_TIMEOUT, RETRY_TIMEOUT, STATEMENT_TIMEOUT};
-use weir_database_client::{ConnectionSettings, ForeignKey, Session, TableDescription, TableName, foreign_keys};
+use weir_database_client::{ConnectionSettings, Dialect, Session, TableDescription, TableName};
 use weir_dataflow::warnings::SourceWarnings;
 use weir_dataflow::write_lease::WriteLease;
 use weir_net::outbound::jittered;
@@ -50,15 +50,30 @@ impl Request for DescribeRequest<'_> {
     }
 }
 
-/// Requests the foreign keys of a table.
-pub(super) struct ForeignKeysRequest<'a>(pub(super) &'a TableName);
+/// Requests whether the delete of a row changes other rows of its table, through a foreign key such as `ON DELETE CASCADE`.
+pub(super) struct CascadeRequest<'a>(pub(super) &'a TableName);
 
 #[async_trait]
-impl Request for ForeignKeysRequest<'_> {
-    type Response = Vec<ForeignKey>;
+impl Request for CascadeRequest<'_> {
+    type Response = bool;
 
-    async fn send(&mut self, session: &mut Session) -> Result<Vec<ForeignKey>> {
-        foreign_keys(session, self.0).await
+    async fn send(&mut self, session: &mut Session) -> Result<bool> {
+        let dialect = session.dialect();
+        let query = match dialect {
+            Dialect::Postgres => format!(
+                "SELECT conname::text FROM pg_constraint
+                 WHERE contype = 'f' AND confdeltype NOT IN ('a', 'r') AND confrelid = conrelid AND conrelid = to_regclass({})",
+                dialect.literal(&dialect.quote_table(self.0))
+            ),
+            Dialect::MySql => format!(
+                "SELECT CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS
+                 WHERE CONSTRAINT_SCHEMA = {} AND TABLE_NAME = {} AND DELETE_RULE IN ('CASCADE', 'SET NULL')
+                     AND UNIQUE_CONSTRAINT_SCHEMA = CONSTRAINT_SCHEMA AND REFERENCED_TABLE_NAME = TABLE_NAME",
+                dialect.literal(self.0.schema.as_deref().unwrap_or_default()),
+                dialect.literal(&self.0.name)
+            ),
+        };
+        Ok(!session.strings(&query).await?.is_empty())
     }
 }
 

@@ -129,3 +129,27 @@ fn a_crash_leaves_no_deleted_row_and_a_join_updates_rows_in_place() {
     site.server.sql("UPDATE orders SET id = -5 WHERE id = 5");
     becomes(["b|8997|8996"], summary);
 }
+
+fn several_subtasks_may_not_delete_where_that_cascades(product: Product) {
+    let Some(site) = &Site::start(product) else { return };
+    let definition = "parent INT, FOREIGN KEY (parent) REFERENCES pages# (id) ON DELETE CASCADE";
+    let tables = table_pair(site, "pages", definition, "parent INT");
+    site.server.sql("INSERT INTO pages VALUES (1, NULL), (2, NULL)");
+    // The aggregate distributes the rows among the subtasks.
+    let copy = "INSERT INTO pages_copy SELECT id, MAX(parent) FROM pages GROUP BY id";
+    let job = &submit(&site.cluster, &format!("{tables} {copy}"), &["-p", "2"]);
+    await_copy(site, job, "SELECT id FROM pages# ORDER BY id");
+    site.server.sql("DELETE FROM pages WHERE id = 1");
+    becomes(true, || site.show(job).to_string().contains("a delete cascades within database table"));
+    assert_eq!(site.server.sql("SELECT COUNT(*) FROM pages_copy"), ["2"]);
+}
+
+#[test]
+fn several_subtasks_may_not_delete_where_that_cascades_in_postgres() {
+    several_subtasks_may_not_delete_where_that_cascades(Product::Postgres);
+}
+
+#[test]
+fn several_subtasks_may_not_delete_where_that_cascades_in_mariadb() {
+    several_subtasks_may_not_delete_where_that_cascades(Product::MariaDb);
+}
