@@ -418,6 +418,18 @@ fn a_compressed_metadata_file_has_the_name_that_other_engines_compete_for() {
 }
 
 #[test]
+fn a_dropped_field_is_found_at_any_depth() {
+    use crate::metadata::{Field, Schema, Type};
+    let with_parts = |ids: &[i32]| {
+        let parts = ids.iter().map(|id| Field::new(*id, "part", false, Type::Int)).collect();
+        Schema { fields: vec![Field::new(1, "row", false, Type::Struct(parts))], ..Schema::default() }
+    };
+    let read = with_parts(&[2, 3]).fields;
+    let missing = [with_parts(&[2, 3, 4]), with_parts(&[2, 4]), Schema::default()];
+    assert_eq!(missing.map(|schema| schema.first_missing(&read).map(|field| field.id)), [None, Some(3), Some(1)]);
+}
+
+#[test]
 fn no_data_file_is_deleted_without_garbage_collection() {
     let mut table = Fixture::new(&[("gc.enabled", "false")]);
     table.stage(20);

@@ -105,6 +105,13 @@ impl Schema {
         self.path_of(id)?.pop()
     }
 
+    /// Returns the first of `fields`, or of their parts at any depth, that this schema lacks.
+    pub(crate) fn first_missing<'f>(&self, fields: &'f [Field]) -> Option<&'f Field> {
+        fields
+            .iter()
+            .find_map(|field| self.field(field.id).map_or(Some(field), |_| self.first_missing(field.of.parts())))
+    }
+
     pub(crate) fn highest_id(&self) -> i32 {
         fn highest(fields: &[Field]) -> i32 {
             fields.iter().map(|field| field.id.max(highest(field.of.parts()))).max().unwrap_or(0)

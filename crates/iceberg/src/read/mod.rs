@@ -217,8 +217,8 @@ impl Scan {
 
     /// A compaction omits the values of a dropped column, so the retractions of its rows would differ from their inserts.
     fn check_columns_exist(&self) -> Result<()> {
-        let is_dropped = |field: &&Field| self.table.metadata.schema().field(field.id).is_none();
-        let Some(dropped) = self.fields.iter().find(is_dropped).filter(|_| self.mode == ChangelogMode::All) else {
+        let dropped = self.table.metadata.schema().first_missing(&self.fields);
+        let Some(dropped) = dropped.filter(|_| self.mode == ChangelogMode::All) else {
             return Ok(());
         };
         let message = format!("column {} of Iceberg table {} has been dropped", dropped.name, self.table.handle.name);
