@@ -16,6 +16,8 @@ const KEEPER: &str = include_str!("keeper.sh");
 
 /// The startup timeout, long enough for a loaded machine.
 const START_MAX: Duration = Duration::from_secs(120);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// A group of supervised programs and their directory. Dropping it stops them.
 #[derive(Debug)]
@@ -113,8 +115,8 @@ impl Programs {
                 let end = lines[lines.len().saturating_sub(30)..].join("\n");
                 return Err(io::Error::other(format!("{name} does not answer ({last:?}); it has printed:\n{end}")));
             }
-            // Readiness can only be detected by polling.
-            thread::sleep(Duration::from_millis(50));
+            // Readiness can only be detected by polling. Most attempts start a client, which takes the CPU from the server.
+            thread::sleep((started.elapsed() / 5).clamp(PAUSE_MIN, PAUSE_MAX));
         }
     }
 
