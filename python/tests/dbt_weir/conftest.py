@@ -1,5 +1,6 @@
 """Runs dbt against the cluster that `cargo xtask test --all dbt` starts for these tests."""
 
+import gc
 import json
 import os
 import shutil
@@ -29,6 +30,8 @@ TARGET = {
 DEADLINE_SECONDS = 120
 
 os.environ |= {"DO_NOT_TRACK": "1", "WEIR_POSTGRES_PORT": str(TARGET["port"]), "WEIR_HTTP_URL": HTTP_URL}
+# With the default threshold, the garbage collector takes a tenth of dbt's CPU time.
+gc.set_threshold(50_000)
 
 
 class Project:
@@ -114,8 +117,10 @@ def example(tmp_path):
 
 
 @pytest.fixture
-def empty(tmp_path):
+def empty(tmp_path, monkeypatch):
     """A project without models, whose schema is also the scope of its streams."""
+    # Every command would write a manifest with hundreds of macros, which no test reads. The example still writes it.
+    monkeypatch.setenv("DBT_WRITE_JSON", "false")
     project = Project(tmp_path, f"s{time.time_ns()}")
     profile = {"target": "test", "outputs": {"test": {**TARGET, "schema": project.schema}}}
     project.write("profiles.yml", json.dumps({"test": profile}))
