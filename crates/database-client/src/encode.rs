@@ -74,6 +74,9 @@ impl Literals {
             write(row, if is_bare { &mut text } else { &mut value }).map_err(|_| unfit("a value out of range"))?;
             if !is_bare {
                 dialect.push_literal(&value, &mut text);
+            } else if dialect == Dialect::MySql && source.is_floating() && &text[offsets[row]..] == "-0.0" {
+                // Without an exponent, the constant is a decimal, which has no negative zero.
+                text.push_str("e0");
             }
         }
         offsets.push(text.len());

@@ -3,13 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use weir_connector_control::jdbc::parking;
 use weir_connector_control::replication::{
-    Constraints, Obstacles, all_problems, check_not_prefilled, drop_retired, evolve, must_prune, unpublish_unused,
+    Constraints, Obstacles, all_problems, check_not_prefilled, drop_retired, evolve, must_prune, retry_parked_targets,
+    unpublish_unused,
 };
 use weir_connector_kinds::replication::{Replication, endpoints, is_fault_of_table, parks_tables};
 use weir_coordination::metadata::{JobRecord, UpdateState};
 use weir_types::graph::JobGraph;
 use weir_types::ids::{Attempt, JobId};
+use weir_types::output::CommittedSink;
 use weir_types::time::Millis;
 use weir_types::{Error, Result};
 
@@ -23,6 +26,8 @@ use crate::planning::replications::source_tables;
 const POLL_INTERVAL_MS: u64 = 3000;
 /// The time for dropping retired objects, during which no resync starts.
 const DROP_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(10);
+/// The time for applying parked changes, which can be the whole copy of a table.
+const RETRY_TIMEOUT: std::time::Duration = std::time::Duration::from_hours(1);
 /// The number of consecutive failed resyncs after which a table is parked for a transient cause. They take about a minute.
 const TRANSIENT_FAILURES_MAX: u32 = 5;
 
@@ -183,8 +188,17 @@ async fn examine(graph: &JobGraph, blocked: Obstacles, is_clean: bool) -> Result
         let dropping = tokio::time::timeout(DROP_TIMEOUT, Box::pin(cleaning));
         dropped = dropping.await.unwrap_or_else(|_| Err(Error::unavailable("the target does not respond")));
     }
+    let mut parked = Ok(None);
+    let mut sinks = CommittedSink::of(graph);
+    sinks.retain(|sink| parking::is_enabled(&sink.table));
+    if !sinks.is_empty() {
+        let retrying =
+            tokio::time::timeout(RETRY_TIMEOUT, Box::pin(retry_parked_targets((from, to), &replication, &sinks)));
+        parked = retrying.await.unwrap_or_else(|_| Err(Error::unavailable("the target does not respond")));
+    }
     let problems = [
         dropped.err(),
+        parked.unwrap_or_else(Some),
         evolution.withheld.report(),
         source.check_keys().err(),
         check_not_prefilled(&replication).err(),

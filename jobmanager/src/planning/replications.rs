@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_connector_control::jdbc::parking;
 use weir_connector_control::replication::{
-    Evolution, Preparation, SourceTables, discover, prepare_targets, replica_options, updated_tables,
+    Evolution, Preparation, ReplicaOptions, SourceTables, discover, prepare_targets, replica_options, updated_tables,
 };
 use weir_connector_kinds::file_schema::FileSchema;
-use weir_connector_kinds::jdbc::ignores_foreign_keys;
+use weir_connector_kinds::jdbc::{COUNTS_ROWS, TABLE_NAME, ignores_foreign_keys};
 use weir_connector_kinds::replication::{Discovery, PlannedTypes, Replication, TargetKind, endpoints};
 use weir_coordination::metadata::JobRecord;
 use weir_sql::{FileSchemas, PlanContext, PlanStep};
@@ -73,7 +74,7 @@ pub(super) async fn prepare(
     }
     let was_coupled = old_graph.or_else(|| snapshot?.plan.as_deref()).is_some_and(commits_together);
     let replica = Box::pin(replica_options((source, target), &replication, was_coupled)).await?;
-    set_for_targets(graph, &replica.options);
+    set_for_targets(graph, &replica);
     replication.store_in(&mut graph.options);
     Ok([preparation.warnings, replica.warnings].concat())
 }
@@ -97,11 +98,17 @@ fn commits_together(graph: &JobGraph) -> bool {
     tables.any(|(_, table)| table.text(DELIVERY_GUARANTEE) == Some(EXACTLY_ONCE) && !ignores_foreign_keys(table))
 }
 
-fn set_for_targets(graph: &mut JobGraph, options: &[(&str, &str)]) {
+fn set_for_targets(graph: &mut JobGraph, replica: &ReplicaOptions) {
     let dead_letters = graph.dead_letter_operators();
     for operator in graph.operators.iter_mut().filter(|operator| !dead_letters.contains(&operator.id)) {
-        if let OperatorSpec::Sink(sink) = &mut operator.spec {
-            sink.connector.options.extend(options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        let OperatorSpec::Sink(sink) = &mut operator.spec else { continue };
+        let table = &mut sink.connector;
+        table.options.extend(replica.options.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        if replica.parks && !table.has(&COUNTS_ROWS) {
+            parking::enable(table);
+        }
+        if replica.parked.iter().any(|name| table.text(TABLE_NAME) == Some(name)) {
+            table.options.insert(DELIVERY_GUARANTEE.to_owned(), EXACTLY_ONCE.to_owned());
         }
     }
 }

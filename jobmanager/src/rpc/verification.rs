@@ -1,6 +1,7 @@
 //! Plans the queries of `weir resync --check`.
 
 use weir_access::Caller;
+use weir_connector_control::jdbc::parking;
 use weir_connector_kinds::replication::Replication;
 use weir_coordination::update::{checked_targets, target_query};
 use weir_proto::pb::client::v1 as pb;
@@ -42,8 +43,11 @@ pub(super) fn plan_target_query(
         if Replication::is_in(&graph) {
             // The digest of a cutover has no keys, so the counts of a table without a key must retract their old values.
             for operator in &mut graph.operators {
-                if let OperatorSpec::GroupAggregate(counts) = &mut operator.spec {
-                    counts.update_before = true;
+                match &mut operator.spec {
+                    OperatorSpec::GroupAggregate(counts) => counts.update_before = true,
+                    // The check reads a target as its users see it, without its parked changes.
+                    OperatorSpec::Source(scan) => parking::disable(&mut scan.connector),
+                    _ => {}
                 }
             }
         }

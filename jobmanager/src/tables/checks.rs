@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout, timeout_at};
+use weir_connector_control::jdbc::parking;
 use weir_connector_control::{of, reusing_connections};
 use weir_connector_kinds::jdbc::ignores_foreign_keys;
 use weir_store_client::StoreClient;
@@ -95,8 +96,12 @@ async fn couple_related_sinks(store: &StoreClient, graph: &mut JobGraph) -> Vec<
                 "tables {names} reference each other, so writes can fail without checkpoints and {EXACTLY_ONCE}"
             ));
         } else if chosen.len() < related.len() {
-            warnings
-                .push(format!("tables {names} reference each other, so they are written together at each checkpoint"));
+            warnings.push(if related.iter().all(|index| parking::is_enabled(tables[*index])) {
+                "the targets have foreign keys that stay in force, so they are written together at each checkpoint"
+                    .to_owned()
+            } else {
+                format!("tables {names} reference each other, so they are written together at each checkpoint")
+            });
             for index in related {
                 sinks[index].connector.options.insert(DELIVERY_GUARANTEE.to_owned(), EXACTLY_ONCE.to_owned());
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use weir_connector_control::jdbc::parking;
 use weir_connector_control::overwrites::JobOverwrites;
 use weir_connector_control::{OutputCommitter, of};
 use weir_coordination::metadata::{JobRecord, Output, UpdateState};
@@ -74,7 +75,8 @@ async fn resolve_group(
     let committer = connector(store, group[0])?;
     let mut members: Vec<_> =
         group.iter().map(|sink| (*sink, transactions_of(&sink.uid, &record.output.unconfirmed))).collect();
-    if members.len() > 1 {
+    // A commit that parks changes also tries them again, even if it has no new ones.
+    if members.len() > 1 || parking::is_enabled(&group[0].table) {
         match committer.commit_together(&members, false).await {
             Ok(()) => members.iter_mut().for_each(|(_, transactions)| transactions.clear()),
             // Each sink reports its own losses below.

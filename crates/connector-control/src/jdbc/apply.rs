@@ -9,6 +9,8 @@
 //! The order within a table matters if the table references itself, or if a unique value moves between rows. A rejected
 //! statement is therefore split into halves, and single changes that are still rejected are tried again after the others.
 //!
+//! In PostgreSQL, that search is needed only if the changes cannot be applied [as a whole](super::joint_changes).
+//!
 //! A change that no order makes acceptable is an error, unless its table has an error mode. It is then skipped, and the
 //! preceding change of its key takes its place.
 
@@ -19,12 +21,13 @@ use weir_database_client::{Dialect, ForeignKey, Session, TableName, foreign_keys
 use weir_types::dead_letters::{ERROR_MODE, ERROR_PERCENT_MAX};
 use weir_types::{Code, Error, Result};
 
+use super::joint_changes;
 use super::spelling::{self, OtherSpelling};
 use super::staged_changes::{REJECTED, SUPERSEDED, StagedChanges, names};
 use super::staging::parse_number;
 
 /// The number of rejected statements after which the search for an order ends. Skipped changes do not count.
-const REJECTIONS_MAX: usize = 4096;
+pub(super) const REJECTIONS_MAX: usize = 4096;
 /// The number of characters of a value that an error quotes.
 const QUOTED_CHARACTERS_MAX: usize = 64;
 
@@ -90,6 +93,14 @@ async fn is_violated(session: &mut Session, constraints: &str) -> Result<bool> {
 }
 
 async fn apply_in_order<'a>(session: &mut Session, changes: &[StagedChanges<'a>]) -> Result<Vec<Rejection<'a>>> {
+    if session.dialect() == Dialect::Postgres {
+        let tables = joint_changes::link(session, changes).await?;
+        match joint_changes::apply(session, &Vec::from_iter(&tables)).await? {
+            None => return Ok(Vec::new()),
+            Some(error) if !is_rejection(&error) => return Err(error),
+            Some(_) => {}
+        }
+    }
     let mut tables: Vec<_> =
         changes.iter().map(|changes| TableChanges { changes: changes.clone(), children: Vec::new() }).collect();
     let mut parents = vec![Vec::new(); changes.len()];
@@ -110,6 +121,32 @@ async fn apply_in_order<'a>(session: &mut Session, changes: &[StagedChanges<'a>]
     search.run(Step::Write, &ordered).await?;
     search.run(Step::Delete, &referenced).await?;
     Ok(search.skipped.into_iter().map(|skipped| skipped.rejection).collect())
+}
+
+/// Runs statements. After an error that `is_rejection` accepts, it undoes them and returns that error.
+pub(super) async fn attempt_unless(
+    session: &mut Session,
+    statements: &[String],
+    is_rejection: fn(&Error) -> bool,
+) -> Result<Option<Error>> {
+    session.execute("SAVEPOINT weir").await?;
+    let mut rejection = None;
+    for statement in statements {
+        match session.execute(statement).await {
+            Err(error) if is_rejection(&error) => {
+                session.execute("ROLLBACK TO SAVEPOINT weir").await?;
+                rejection = Some(error);
+                break;
+            }
+            result => result?,
+        }
+    }
+    session.execute("RELEASE SAVEPOINT weir").await?;
+    Ok(rejection)
+}
+
+fn is_rejection(error: &Error) -> bool {
+    matches!(error.code, Code::InvalidArgument | Code::AlreadyExists)
 }
 
 struct TableChanges<'a> {
@@ -338,20 +375,7 @@ impl<'a> OrderSearch<'_, 'a> {
 
     /// Runs statements. If the database rejects a row, it undoes them and returns the reason.
     async fn attempt(&mut self, statements: &[String]) -> Result<Option<Error>> {
-        self.session.execute("SAVEPOINT weir").await?;
-        let mut rejection = None;
-        for statement in statements {
-            match self.session.execute(statement).await {
-                Err(error) if matches!(error.code, Code::InvalidArgument | Code::AlreadyExists) => {
-                    self.session.execute("ROLLBACK TO SAVEPOINT weir").await?;
-                    rejection = Some(error);
-                    break;
-                }
-                result => result?,
-            }
-        }
-        self.session.execute("RELEASE SAVEPOINT weir").await?;
-        Ok(rejection)
+        attempt_unless(self.session, statements, is_rejection).await
     }
 
     /// Replaces the error of a single change whose key the target has in another spelling.

@@ -10,12 +10,15 @@ use weir_coordination::metadata::JobRecord;
 use weir_database_client::{ColumnDescription, Dialect, Session, TableName};
 use weir_types::dead_letters::ErrorMode;
 use weir_types::ids::{Attempt, SubtaskIndex};
+use weir_types::job::{JobChange, JobState};
 use weir_types::output::{CommittedSink, Settlement, Writers};
 use weir_types::spelling::plural;
 use weir_types::transaction::{IGNORE_LOST_OUTPUT, PreparedTransaction};
 use weir_types::{Code, Error, Result};
 
 use super::apply::apply;
+use super::parked_changes::ParkedChanges;
+use super::parking::{self, Parking};
 use super::rejected_rows::{RejectedRows, successors};
 use super::restored_ranges::{addressed_to, check_stranded};
 use super::staged_changes::StagedChanges;
@@ -38,7 +41,18 @@ impl OutputCommitter for Jdbc {
         settlement: &Settlement,
         transactions: &[PreparedTransaction],
     ) -> Result<()> {
-        let committed = self.commit_together(&[(sink, transactions.to_vec())], false).await;
+        // Parked changes are tried again only with the whole group.
+        let committed = if transactions.is_empty() {
+            Ok(())
+        } else {
+            self.commit_together(&[(sink, transactions.to_vec())], false).await
+        };
+        if parking::is_enabled(&sink.table)
+            && job.output.ending == Some(JobChange::Finish)
+            && job.state == JobState::Running
+        {
+            check_not_parked(sink).await?;
+        }
         if let Some(writers) = &settlement.below
             && committed.as_ref().err().is_none_or(|error| error.code == Code::OutputLost)
         {
@@ -82,7 +96,8 @@ impl OutputCommitter for Jdbc {
         let handles = Handles::decode(sinks.iter().flat_map(|(_, transactions)| transactions));
         let Handles { mut ranges, corrupt: mut lost, foreign: mut untraceable } = handles;
         let mut stranded = Ok(());
-        if !ranges.is_empty() {
+        let parking = parking_of(sinks, !is_restored)?;
+        if !ranges.is_empty() || parking.as_ref().is_some_and(|parking| parking.retries) {
             let mut session = open(first).await?;
             if is_restored {
                 let mut targets = Vec::new();
@@ -94,7 +109,9 @@ impl OutputCommitter for Jdbc {
                 ranges = ranges.iter().filter_map(|range| addressed_to(range, &targets)).collect();
             }
             let rejected_rows = rejected_rows(&mut session, sinks, is_restored.then_some(ranges.as_slice())).await?;
-            let outcome = commit(&mut session, &ranges, &rejected_rows, "COMMIT").await.map_err(explain_denial)?;
+            let outcome = commit(&mut session, &ranges, &rejected_rows, parking.as_ref(), "COMMIT")
+                .await
+                .map_err(explain_denial)?;
             session.close();
             lost.extend(outcome.lost);
             untraceable.extend(outcome.untraceable);
@@ -108,6 +125,7 @@ impl OutputCommitter for Jdbc {
     async fn try_commit(&self, sinks: &[(&CommittedSink, Vec<PreparedTransaction>)]) -> Result<()> {
         let ranges = Handles::decode(sinks.iter().flat_map(|(_, transactions)| transactions)).ranges;
         let Some((first, _)) = sinks.first().filter(|_| !ranges.is_empty()) else { return Ok(()) };
+        let parking = parking_of(sinks, false)?;
         let started = Instant::now();
         loop {
             let mut session = open(first).await?;
@@ -117,7 +135,7 @@ impl OutputCommitter for Jdbc {
             };
             session.limit_lock_waits(TRIAL_LOCK_TIMEOUT).await?;
             let rejected_rows = rejected_rows(&mut session, sinks, None).await?;
-            match commit(&mut session, &ranges, &rejected_rows, ending).await {
+            match commit(&mut session, &ranges, &rejected_rows, parking.as_ref(), ending).await {
                 Ok(_) => {
                     session.close();
                     return Ok(());
@@ -175,6 +193,31 @@ async fn open(sink: &CommittedSink) -> Result<Session> {
     let mut session = connect(&sink.table).await?;
     session.limit_statements(STATEMENT_TIMEOUT).await?;
     Ok(session)
+}
+
+/// Tries the parked changes of a job's sinks again, if their pause has ended.
+pub(crate) async fn retry_parked(sinks: &[CommittedSink]) -> Result<()> {
+    let sinks: Vec<_> = sinks.iter().map(|sink| (sink, Vec::new())).collect();
+    Jdbc.commit_together(&sinks, false).await
+}
+
+/// Returns the parking of a commit, if its sinks park the changes that their targets reject.
+fn parking_of(sinks: &[(&CommittedSink, Vec<PreparedTransaction>)], retries: bool) -> Result<Option<Parking>> {
+    if !sinks.iter().all(|(sink, _)| parking::is_enabled(&sink.table)) {
+        return Ok(None);
+    }
+    let targets = sinks.iter().map(|(sink, _)| parking::declared_target(&sink.table)).collect::<Result<_>>()?;
+    Ok(Some(Parking { targets, retries }))
+}
+
+/// Delays the end of a bounded job, which has finished only when its targets have all rows.
+async fn check_not_parked(sink: &CommittedSink) -> Result<()> {
+    let mut session = open(sink).await?;
+    let parked = ParkedChanges::of(&mut session, &parking::declared_target(&sink.table)?).await?;
+    session.close();
+    let Some(ParkedChanges { reason, .. }) = parked else { return Ok(()) };
+    Err(Error::new(Code::FailedPrecondition, format!("the table is parked: {reason}"))
+        .with_hint("The job finishes once you have removed the cause in the target."))
 }
 
 /// The handles of prepared transactions.
@@ -287,6 +330,7 @@ async fn commit(
     session: &mut Session,
     ranges: &[StagedRange],
     rejected_rows: &BTreeMap<TableName, Skipping>,
+    parking: Option<&Parking>,
     ending: &str,
 ) -> Result<CommitOutcome> {
     let dialect = session.dialect();
@@ -330,8 +374,12 @@ async fn commit(
         }
         session.execute(&format!("UPDATE {staging} SET weir_state = {last} {counter}")).await?;
     }
-    for (change, error) in apply(session, &tables).await? {
-        rejected_rows[&change.ranges[0].staging_table()].rejected.insert(session, &change, &error).await?;
+    if let Some(parking) = parking {
+        parking.apply(session, &tables).await?;
+    } else {
+        for (change, error) in apply(session, &tables).await? {
+            rejected_rows[&change.ranges[0].staging_table()].rejected.insert(session, &change, &error).await?;
+        }
     }
     for table in &tables {
         session.execute(&format!("DELETE FROM {}", table.rows())).await?;

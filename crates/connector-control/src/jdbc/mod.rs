@@ -6,6 +6,9 @@ pub mod catalog;
 mod commit;
 pub mod counted_rows;
 mod identity;
+mod joint_changes;
+pub mod parked_changes;
+pub mod parking;
 pub mod rejected_rows;
 mod related;
 mod restored_ranges;
@@ -28,6 +31,7 @@ use weir_types::graph::{ConnectorSpec, SinkSpec, SourceSpec};
 use weir_types::snapshot::SplitPosition;
 use weir_types::{Code, Error, Result};
 
+pub(crate) use self::commit::retry_parked;
 use self::target::Target;
 use crate::reuse::Reusable;
 use crate::{Capabilities, DiscoveredSplits, NewSource, Registration, SplitEnumerator, TableChecker, bounds, secrets};
@@ -143,6 +147,7 @@ impl TableChecker for Jdbc {
         let mut warnings = Vec::from_iter(time_zone_warning(&sink.connector, &target, schema).await?);
         if let Some(key) = target.other_keys.first()
             && !target.key.is_empty()
+            && !target.parks
         {
             warnings.push(format!(
                 "the database table has another unique key on ({}); a write can fail if a value of it moves between rows",

@@ -1,4 +1,6 @@
 //! Finds the sinks of a job whose tables are connected by foreign keys. Separate writers would violate those keys.
+//!
+//! A replication that commits one table together with others must commit all that it can, because only a commit can then park one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -8,7 +10,7 @@ use weir_types::Result;
 use weir_types::graph::ConnectorSpec;
 
 use super::staging::PREFIX;
-use super::{connect, login};
+use super::{connect, login, parking};
 
 /// See [`crate::TableChecker::related_sinks`]. It fails if the user could not create their staging tables.
 pub(super) async fn related_sinks(sinks: &[&ConnectorSpec]) -> Result<Vec<usize>> {
@@ -17,23 +19,36 @@ pub(super) async fn related_sinks(sinks: &[&ConnectorSpec]) -> Result<Vec<usize>
         groups.entry(login(sink)).or_default().push(index);
     }
     let mut related = Vec::new();
-    for group in groups.into_values().filter(|group| group.len() > 1) {
+    let parks = |index: &usize| parking::is_enabled(sinks[*index]);
+    for group in groups.into_values().filter(|group| group.len() > 1 || group.iter().any(parks)) {
         let mut session = connect(sinks[group[0]]).await?;
         let mut names = Vec::new();
         for index in &group {
             names.push(session.describe_declared(sinks[*index]).await?.name);
         }
         let mut connected = BTreeSet::new();
-        for child in &names {
+        for (index, child) in group.iter().zip(&names) {
             for key in foreign_keys(&mut session, child).await? {
-                if key.parent != *child && names.contains(&key.parent) {
+                // The first copy of a table that references itself is valid only as a whole.
+                if (key.parent != *child || parks(index)) && names.contains(&key.parent) {
                     connected.extend([child.clone(), key.parent]);
                 }
             }
         }
         let schemas: BTreeSet<_> = connected.iter().map(|table| table.schema.clone()).collect();
+        let mut may_stage = BTreeMap::new();
         for schema in schemas {
-            check_may_stage(&mut session, schema).await?;
+            check_may_stage(&mut session, schema.clone()).await?;
+            may_stage.insert(schema, true);
+        }
+        for (index, name) in group.iter().zip(&names) {
+            if connected.is_empty() || !parks(index) {
+                continue;
+            }
+            if !may_stage.contains_key(&name.schema) {
+                may_stage.insert(name.schema.clone(), check_may_stage(&mut session, name.schema.clone()).await.is_ok());
+            }
+            connected.extend(may_stage[&name.schema].then(|| name.clone()));
         }
         session.close();
         related

@@ -92,17 +92,62 @@ impl StagedChanges<'_> {
     /// Returns the statement that deletes rows, except those that the given tables reference. It requires a key.
     pub(super) fn delete(&self, children: &[(TableName, ForeignKey)]) -> String {
         let target = self.dialect.quote_table(&self.target());
-        let mut conditions = vec!["weir_rank = 1 AND weir_state = 1".to_owned()];
-        for column in self.key() {
-            let [existing, staged] =
-                [&target, "weir_changes"].map(|table| format!("{table}.{}", self.dialect.quote(&column.name)));
-            conditions.push(format!("{existing} = {staged}"));
-            if spelling::has_spellings(column) {
-                conditions.push(spelling::same(column, &existing, &staged));
-            }
-        }
+        let mut conditions = vec![self.is_deleted()];
         conditions.extend(children.iter().map(|(child, key)| self.is_unreferenced(child, key)));
         self.delete_from(&target, &conditions.join(" AND "))
+    }
+
+    /// Returns the query for the deleted rows that a table references. It requires a key.
+    pub(super) fn referenced_deletes(&self, child: &TableName, key: &ForeignKey) -> String {
+        format!("SELECT 1 FROM {} AND NOT {}", self.deleted_rows(), self.is_unreferenced(child, key))
+    }
+
+    /// Returns the query for the deleted rows whose values in the referenced columns a written row has too. It requires a key.
+    pub(super) fn inherited_values(&self, key: &ForeignKey) -> String {
+        let target = self.dialect.quote_table(&self.target());
+        let columns: Vec<String> = key.columns.iter().map(|(_, referenced)| referenced.clone()).collect();
+        let stored: Vec<String> = columns.iter().map(|name| format!("{target}.{}", self.dialect.quote(name))).collect();
+        format!(
+            "SELECT 1 FROM {} AND ({}) IN (SELECT {} FROM {} WHERE weir_rank = 1 AND weir_state = 0)",
+            self.deleted_rows(),
+            stored.join(", "),
+            self.dialect.quote_list(&columns),
+            self.ranked(&names(self.columns))
+        )
+    }
+
+    /// Returns a subquery with the rows that a PostgreSQL target with these columns has after the changes. It requires a key.
+    pub(super) fn resulting_rows(&self, columns: &[ColumnDescription]) -> String {
+        let staged_names = names(self.columns);
+        let value = |column: &ColumnDescription| {
+            let is_staged = staged_names.contains(&column.name);
+            let value = if is_staged { self.dialect.quote(&column.name) } else { "NULL".to_owned() };
+            format!("CAST({value} AS {})", column.type_name)
+        };
+        format!(
+            "(SELECT {} FROM {} WHERE NOT EXISTS (SELECT FROM (SELECT * FROM {}) AS weir_changes WHERE {}) \
+             UNION ALL SELECT {} FROM {} WHERE weir_rank = 1 AND weir_state = 0) AS weir_rows",
+            self.dialect.quote_list(&names(columns)),
+            self.dialect.quote_table(&self.target()),
+            self.wanted_rows(),
+            self.has_same_key(),
+            columns.iter().map(value).collect::<Vec<_>>().join(", "),
+            self.ranked(&staged_names)
+        )
+    }
+
+    /// Returns the statement for PostgreSQL that discards each superseded change which has the same values in `columns` as its
+    /// predecessor. It requires a key and one writer.
+    pub(super) fn discard_repetitions(&self, columns: &[String]) -> String {
+        let values = format!("ROW({})::text", self.dialect.quote_list(columns));
+        format!(
+            "DELETE FROM {} WHERE weir_row IN (SELECT weir_row FROM (SELECT weir_row, \
+             LEAD(weir_row) OVER own IS NOT NULL AND {values} = LAG({values}) OVER own AS weir_repeats FROM {} \
+             WINDOW own AS (PARTITION BY {} ORDER BY weir_row)) AS weir_changes WHERE weir_repeats)",
+            self.staging(),
+            self.wanted_rows(),
+            spelling::exact_list(&self.key())
+        )
     }
 
     /// Returns the statement that discards all but the last change of each key, after which the changes can be applied
@@ -149,7 +194,7 @@ impl StagedChanges<'_> {
     }
 
     /// Like [`StagedChanges::rows`], without the changes that are discarded, superseded or rejected.
-    fn wanted_rows(&self) -> String {
+    pub(super) fn wanted_rows(&self) -> String {
         format!("{} AND weir_state < {DISCARDED}", self.rows())
     }
 
@@ -167,6 +212,31 @@ impl StagedChanges<'_> {
             format!("weir_writer = {writer} AND weir_row > {after} AND weir_row <= {last}")
         });
         ranges.collect::<Vec<_>>().join(" OR ")
+    }
+
+    /// Returns the `FROM` items and the `WHERE` clause of the target's rows that the changes delete.
+    fn deleted_rows(&self) -> String {
+        let target = self.dialect.quote_table(&self.target());
+        format!("{target}, {} WHERE {}", self.ranked(&names(self.key())), self.is_deleted())
+    }
+
+    fn is_deleted(&self) -> String {
+        format!("weir_rank = 1 AND weir_state = 1 AND {}", self.has_same_key())
+    }
+
+    /// Returns the condition that a row of the target has the key of a row of `weir_changes`.
+    fn has_same_key(&self) -> String {
+        let target = self.dialect.quote_table(&self.target());
+        let mut conditions = Vec::new();
+        for column in self.key() {
+            let [existing, staged] =
+                [&target, "weir_changes"].map(|table| format!("{table}.{}", self.dialect.quote(&column.name)));
+            conditions.push(format!("{existing} = {staged}"));
+            if spelling::has_spellings(column) {
+                conditions.push(spelling::same(column, &existing, &staged));
+            }
+        }
+        conditions.join(" AND ")
     }
 
     fn delete_from(&self, table: &str, condition: &str) -> String {

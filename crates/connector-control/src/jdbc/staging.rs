@@ -172,7 +172,7 @@ fn column_definitions(target: &Target) -> String {
     columns.collect::<Vec<_>>().join(", ")
 }
 
-fn column_type(column: &ColumnDescription) -> String {
+pub(super) fn column_type(column: &ColumnDescription) -> String {
     let collation = column.collation.as_ref().map(|name| format!(" COLLATE {name}")).unwrap_or_default();
     format!("{}{collation}", column.type_name)
 }

@@ -43,6 +43,8 @@ pub struct Target {
     pub other_keys: Vec<Vec<String>>,
     /// The index of the count in the sink's rows, if the table has [no key](super::counted_rows).
     pub count: Option<usize>,
+    /// Whether a commit [parks](super::parking) the changes that the table rejects.
+    pub parks: bool,
 }
 
 impl Target {
@@ -104,7 +106,9 @@ impl Target {
             return Err(Error::invalid(format!("database table {name} has no unique key on ({})", names.join(", ")))
                 .with_hint("Upserts need a primary key or a unique index that equals the declared PRIMARY KEY and is not deferrable."));
         };
-        Ok(Self { dialect: first.dialect, name, oid: table.oid, columns, key, conflict, other_keys, count })
+        let parks =
+            super::parking::is_enabled(&sink.connector) && sink.connector.kind.output(&sink.connector)?.is_some();
+        Ok(Self { dialect: first.dialect, name, oid: table.oid, columns, key, conflict, other_keys, count, parks })
     }
 
     /// Returns whether a column may round a value of the sink, whose rows have `schema`.

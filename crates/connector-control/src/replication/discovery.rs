@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 
 use super::types::{counted_column, filtered_column, is_user_type, limit_row_size, replicated_column};
 use super::user_types;
-use crate::jdbc::staging;
+use crate::jdbc::{parked_changes, staging};
 use crate::{blocking, bounds, secrets};
 
 /// Returns the schema, the name, a checksum, the ids and the storage of each table. A partition belongs to its table. The
@@ -130,7 +130,8 @@ pub async fn discover(
     let mut session = connect(source).await?;
     let mut listed = list(&mut session).await?;
     let other_schemas = other_schemas(&listed, discovery, session.dialect())?;
-    listed.retain(|[schema, name, ..]| is_selected(schema, name) && !name.starts_with(staging::PREFIX));
+    let is_internal = |name: &str| [staging::PREFIX, parked_changes::PREFIX].iter().any(|it| name.starts_with(it));
+    listed.retain(|[schema, name, ..]| is_selected(schema, name) && !is_internal(name));
     if listed.len() > TABLES_MAX {
         return Err(Error::new(
             Code::ResourceExhausted,
@@ -183,9 +184,8 @@ pub async fn discover(
             }
             let replicated = replicated_column(column, is_key, discovery.target);
             let is_filtered = filters.iter().any(|filter| filter.words.contains(&column.name.to_lowercase()));
-            table.columns.push(if is_filtered {
-                filtered_column(column, replicated)
-            } else if table.key.is_empty() {
+            let replicated = if is_filtered { filtered_column(column, replicated) } else { replicated };
+            table.columns.push(if table.key.is_empty() {
                 counted_column(column, replicated, discovery.target)
             } else {
                 replicated

@@ -6,13 +6,15 @@
 use std::collections::BTreeSet;
 
 use weir_connector_kinds::jdbc::{FOREIGN_KEYS, IGNORE_FOREIGN_KEYS, SKIP_TRIGGERS, TRIGGERS, ignores_foreign_keys};
-use weir_connector_kinds::replication::{ReplicatedTable, Replication, TargetKind, source_dialect};
+use weir_connector_kinds::replication::{ExistingRows, ReplicatedTable, Replication, TargetKind, source_dialect};
 use weir_database_client::{Dialect, Session, TableName};
+use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE};
 use weir_types::{Code, Error, Result};
 
-use super::discovery;
+use super::{discovery, parked_targets};
+use crate::jdbc::parked_changes::ParkedChanges;
 
 /// Lists the schema, the table and the name of each trigger that fires in an ordinary session but not in a replica's.
 const POSTGRES_TRIGGERS: &str = "
@@ -41,6 +43,10 @@ struct Rule<'a> {
 pub struct ReplicaOptions {
     /// The options that the targets need besides those of the statement.
     pub options: Vec<(&'static str, &'static str)>,
+    /// Whether the commits [park](crate::jdbc::parking) the changes that a target with a key rejects.
+    pub parks: bool,
+    /// The targets that have parked changes. They must be written exactly once, because only a commit applies those.
+    pub parked: Vec<String>,
     /// Describes the rules that stay in force although the statement has not asked for that.
     pub warnings: Vec<String>,
 }
@@ -72,6 +78,7 @@ pub async fn replica_options(
     let is_harmless = !commits_together && (dialect == Dialect::MySql || triggers.is_empty());
     let is_wanted = inherited.is_some() || keyless.is_some() || (is_harmless && !foreign_keys.is_empty());
     let is_added = is_wanted && !is_chosen(option.0) && may_be_replica(&mut session).await?;
+    let parked = parked_targets::find(&mut session, plan).await?;
     session.close();
 
     let is_replica = is_added || ignores_foreign_keys(target);
@@ -88,15 +95,39 @@ pub async fn replica_options(
     }
     let is_independent = is_replica && !is_chosen(DELIVERY_GUARANTEE) && (keyless.is_some() || !commits_together);
     let guarantee = is_independent.then_some((DELIVERY_GUARANTEE, AT_LEAST_ONCE));
+    // Exactly-once targets promise one state of all tables, and the parked changes of several sources would be mixed.
+    let can_park = dialect == Dialect::Postgres
+        && !is_chosen(DELIVERY_GUARANTEE)
+        && plan.existing_rows != ExistingRows::Keep
+        && target.error_mode() == ErrorMode::Fail;
+    if let Some((table, _)) = parked.iter().find(|(table, _)| !can_park || table.key.is_empty()) {
+        return Err(would_ignore_parked(table, &dialect.parse_table(&plan.target_of(table)?)?));
+    }
+    let parks = can_park && !(parked.is_empty() && (is_replica || foreign_keys.is_empty()));
+    let parked = parked.iter().map(|(table, _)| plan.target_of(table)).collect::<Result<_>>()?;
     let mut warnings = Vec::new();
-    if is_wanted && !is_chosen(option.0) && !is_added {
+    if is_wanted && !is_chosen(option.0) && !is_added && !parks {
         warnings.push(
             "one change that a constraint rejects will stop all targets with foreign keys; to avoid that, GRANT SET ON PARAMETER \
              session_replication_role to the target's user before the job is submitted"
                 .to_owned(),
         );
     }
-    Ok(ReplicaOptions { options: is_added.then_some(option).into_iter().chain(guarantee).collect(), warnings })
+    Ok(ReplicaOptions {
+        options: is_added.then_some(option).into_iter().chain(guarantee).collect(),
+        parks,
+        parked,
+        warnings,
+    })
+}
+
+fn would_ignore_parked(table: &ReplicatedTable, target: &TableName) -> Error {
+    let message = format!("table {} has parked changes, which this job would not apply", table.qualified_name());
+    Error::new(Code::FailedPrecondition, message).with_hint(format!(
+        "Keep the former options until the table has returned. To copy it again instead, cancel the former job, run \
+         DROP TABLE {} in the target, and submit this job without a snapshot.",
+        ParkedChanges::table_of(target)
+    ))
 }
 
 /// Returns those rules in the result of `query` that belong to the targets of `plan`.

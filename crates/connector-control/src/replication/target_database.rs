@@ -15,6 +15,7 @@ use super::target_system::TargetSystem;
 use super::types::{can_hold, definition, described, is_padded, is_user_type, postgres_type, rounds};
 use super::user_types;
 use crate::jdbc::counted_rows;
+use crate::jdbc::parked_changes::ParkedChanges;
 
 /// A long query in the target must not make all others queue behind an ALTER TABLE.
 const LOCK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
@@ -115,6 +116,8 @@ impl TargetDatabase {
             if old.name != new.name {
                 statements.push(format!("ALTER TABLE {moved} RENAME TO {}", dialect.quote(&new.name)));
             }
+            // A renamed table is copied again.
+            statements.push(format!("DROP TABLE IF EXISTS {}", ParkedChanges::table_of(&old)));
         }
         self.session.execute(&statements.join("; ")).await
     }
@@ -137,6 +140,10 @@ impl TargetDatabase {
     async fn create(&mut self, table: &ReplicatedTable, name: &str) -> Result<()> {
         let dialect = self.dialect;
         self.create_schema_of(name).await?;
+        if dialect == Dialect::Postgres {
+            // They belong to an earlier table of this name.
+            ParkedChanges::discard(&mut self.session, &dialect.parse_table(name)?).await?;
+        }
         let mut columns = Vec::new();
         for column in &table.columns {
             columns.push(self.new_column(table, column, name).await?);
@@ -392,6 +399,9 @@ impl TargetSystem for TargetDatabase {
     async fn adopt(&mut self, table: &ReplicatedTable, name: &str) -> Result<bool> {
         let Some(existing) = self.describe(name).await? else { return Ok(false) };
         self.marks.remove_foreign(&mut self.session, table, &existing.name).await?;
+        if ParkedChanges::of(&mut self.session, &existing.name).await?.is_some() {
+            return Ok(true);
+        }
         match self.has_rows(&existing).await {
             // A login that may only write cannot prune the target either.
             Err(error) if error.code == Code::PermissionDenied => Ok(false),
@@ -416,8 +426,13 @@ impl TargetSystem for TargetDatabase {
         for (from, to) in renames {
             match (existing.column(from), existing.column(to)) {
                 (Ok(found), Err(_)) => {
+                    let mut statements = match ParkedChanges::of(&mut self.session, &existing.name).await? {
+                        Some(parked) => parked.renaming(&mut self.session, &found.name, to).await?,
+                        None => Vec::new(),
+                    };
                     let [from, to] = [&*found.name, to].map(|column| self.dialect.quote(column));
-                    self.session.execute(&format!("ALTER TABLE {name} RENAME COLUMN {from} TO {to}")).await?;
+                    statements.push(format!("ALTER TABLE {name} RENAME COLUMN {from} TO {to}"));
+                    self.session.execute(&statements.join("; ")).await?;
                 }
                 (Ok(_), Ok(_)) => return Ok(false),
                 (Err(_), _) => {}
@@ -465,7 +480,14 @@ impl TargetSystem for TargetDatabase {
             }
             let optional = ReplicatedTable { key: Vec::new(), ..table.clone() };
             let added = self.new_column(&optional, column, name).await?;
-            self.session.execute(&format!("ALTER TABLE {name} ADD COLUMN {added}")).await?;
+            let mut statement = format!("ALTER TABLE {name} ADD COLUMN {added}");
+            if self.dialect == Dialect::Postgres {
+                // Parked changes may have the values of an earlier column of this name.
+                let parked = ParkedChanges::table_of(&existing.name);
+                statement +=
+                    &format!("; ALTER TABLE IF EXISTS {parked} DROP IF EXISTS {}", self.dialect.quote(&column.name));
+            }
+            self.session.execute(&statement).await?;
         }
         Ok(())
     }

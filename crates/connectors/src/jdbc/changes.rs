@@ -118,7 +118,7 @@ impl<'a> ChangeSet<'a> {
         Self::of_rows(target, batch, rows)
     }
 
-    /// Like [`ChangeSet::new`] by arrival, but keeps the earlier changes of each key back to a delete. A commit applies
+    /// Like [`ChangeSet::new`] by arrival, but keeps the earlier changes of each key back to a delete. A commit uses
     /// them if the database rejects the last one. The second set has the deletes that are the last change of their key.
     pub(super) fn with_substitutes(target: &'a Target, batch: &Batch) -> Result<[Self; 2]> {
         let is_delete = |row: u32| batch.ops.as_ref().is_some_and(|ops| ops[row as usize] == RowOp::Delete as u8);
@@ -233,7 +233,7 @@ impl Tuples {
         for (index, column) in columns.map(|column| &target.columns[column]) {
             let values = take(batch.rows.column(*index), &rows, None).map_err(internal)?;
             // A staging table would accept the row, and its commit could never succeed.
-            if values.null_count() > 0 && !column.is_nullable && !column.is_auto_increment {
+            if values.null_count() > 0 && !column.is_nullable && !column.is_auto_increment && !target.parks {
                 return Err(Error::invalid(format!(
                     "column {} of database table {} does not accept NULL",
                     column.name, target.name

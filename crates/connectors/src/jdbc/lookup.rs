@@ -168,7 +168,7 @@ impl Request for KeyQuery<'_> {
         let scan = &self.database.scan;
         let describing = session.describe_declared(&scan.connector);
         let table = self.database.table.get_or_try_init(|| describing).await?;
-        let mut query = select(session.dialect(), scan, table, &[])?;
+        let mut query = select(session.dialect(), scan, table, &[], None)?;
         query.extend(where_condition(self.condition, &scan.scan_schema, table).map(|keys| format!(" AND {keys}")));
         let mut decoder = RowDecoder::new(Arc::clone(&scan.scan_schema), table)?;
         let mut rows = session.query(&query).await?;

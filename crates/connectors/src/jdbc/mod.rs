@@ -53,17 +53,19 @@ impl Runtime for Jdbc {
 }
 
 /// Returns the query for the scanned columns followed by `extra`. It ends in a WHERE clause with the pushed filter.
+/// The subquery `rows` takes the place of the table.
 fn select(
     dialect: Dialect,
     scan: &SourceSpec,
     table: &TableDescription,
     extra: &[&ColumnDescription],
+    rows: Option<&str>,
 ) -> Result<String> {
     let scanned =
         scan.scan_schema.fields().iter().map(|field| table.column(field.name())).collect::<Result<Vec<_>>>()?;
     let columns: Vec<String> = scanned.iter().chain(extra).map(|column| column.select_expression()).collect();
     let columns = if columns.is_empty() { "1".to_owned() } else { columns.join(", ") };
-    let mut from = subquery(&scan.connector).map_or_else(|| dialect.quote_table(&table.name), str::to_owned);
+    let mut from = rows.or(subquery(&scan.connector)).map_or_else(|| dialect.quote_table(&table.name), str::to_owned);
     if scan.connector.has(&COUNTS_ROWS) {
         let stored = scanned.iter().filter(|column| !column.is_generated).map(|column| column.name.clone());
         from = counted_rows::distinct_rows(dialect, &from, &stored.collect::<Vec<_>>());

@@ -12,7 +12,8 @@ use async_trait::async_trait;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
-use weir_connector_control::jdbc::split_range;
+use weir_connector_control::jdbc::parked_changes::ParkedChanges;
+use weir_connector_control::jdbc::{parking, split_range};
 use weir_connector_kinds::jdbc::{FETCH_SIZE, PARTITION_COLUMN, signed};
 use weir_database_client::{
     ColumnDescription, Dialect, Row, RowDecoder, Session, TableDescription, ValueType, bytes_literal, timestamp_literal,
@@ -86,8 +87,8 @@ impl<'a> PartitionScan<'a> {
         Ok(Self { context, split, table, key, delivered: position.offset, cursor, sender })
     }
 
-    fn query(&self, dialect: Dialect) -> Result<String> {
-        let mut sql = select(dialect, &self.context.spec, self.table, &self.key)?;
+    fn query(&self, dialect: Dialect, rows: Option<&str>) -> Result<String> {
+        let mut sql = select(dialect, &self.context.spec, self.table, &self.key, rows)?;
         if let Some(range) = split_range(&self.context.splits[self.split].split) {
             let column = self.table.column(self.context.spec.connector.required(PARTITION_COLUMN)?)?;
             // The upper bound is exclusive, so that no fractional value lies between two partitions.
@@ -151,7 +152,12 @@ impl Request for PartitionScan<'_> {
 
     async fn send(&mut self, session: &mut Session) -> Result<()> {
         let context = self.context;
-        let query = self.query(session.dialect())?;
+        // A resync corrects the rows that its job has committed, and its changes follow the parked ones.
+        let mut committed = None;
+        if parking::is_enabled(&context.spec.connector) {
+            committed = ParkedChanges::committed_rows(session, self.table).await?;
+        }
+        let query = self.query(session.dialect(), committed.as_deref())?;
         if self.key.is_empty() {
             session.stabilize_row_order();
         }

@@ -14,6 +14,7 @@ use weir_connector_control::jdbc::staging::{StagedRange, explain_denial};
 use weir_connector_control::jdbc::target::Target;
 use weir_connector_control::jdbc::trial;
 use weir_connector_kinds::jdbc::{FLUSH_INTERVAL, FLUSH_ROWS, SINK_RETRIES};
+use weir_database_client::Dialect;
 use weir_dataflow::element::{Batch, Watermark};
 use weir_dataflow::sink::{PendingRows, Prepared, Sink, SinkContext};
 use weir_types::ids::BarrierId;
@@ -196,7 +197,9 @@ impl TableOutput {
             Destination::Direct(writer) => writer.write(&mut self.link, batch).await?,
             Destination::Staging(target, range) => {
                 self.marked = None;
-                let keeps_substitutes = self.commit_rejections.is_some();
+                // Rows can exchange their unique values only through the earlier changes.
+                let may_exchange = target.dialect == Dialect::Postgres && !target.other_keys.is_empty();
+                let keeps_substitutes = self.commit_rejections.is_some() || target.parks || may_exchange;
                 ColumnTypes { target: target.as_mut(), staging: Some(&*range) }
                     .before_write(&self.context, &mut self.link)
                     .await?;

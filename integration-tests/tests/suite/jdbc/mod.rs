@@ -6,6 +6,7 @@ mod cutover;
 mod databases;
 mod debezium_events;
 mod dumped_targets;
+mod enforced_keys;
 mod keyless;
 mod migrations;
 mod misfits;
@@ -161,6 +162,7 @@ fn reads_and_writes(product: Product) {
     writing::the_last_change_of_each_key_is_applied(site);
     writing::unique_keys_never_cause_a_silent_loss(site);
     writing::a_rounded_key_is_deleted(site);
+    writing::a_negative_zero_keeps_its_sign(site);
     writing::mismatched_tables_are_rejected_at_submission(site);
     reading::pushed_filters_do_not_change_results(site);
     reading::lookups_match_exactly_and_keep_their_filter(site);

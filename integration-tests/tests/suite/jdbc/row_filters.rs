@@ -66,11 +66,16 @@ fn padded_strings_and_numbers_without_a_precision_compare_as_in_postgres() {
     site.server.sql(
         "CREATE SCHEMA shop; CREATE TABLE shop.t (id INT PRIMARY KEY, region CHAR(3), price NUMERIC);
          INSERT INTO shop.t VALUES (1, 'EU', 100.5), (2, 'EU', 100), (3, 'US', 200), (4, 'EU', 1000.250),
-             (5, 'EU', 'NaN'), (6, 'EU', '-Infinity'), (7, 'EU', 1e30), (8, 'EU', -1e30), (9, 'EU', NULL)",
+             (5, 'EU', 'NaN'), (6, 'EU', '-Infinity'), (7, 'EU', 1e30), (8, 'EU', -1e30), (9, 'EU', NULL);
+         CREATE TABLE shop.zeros (id INT, v FLOAT8, w REAL); ALTER TABLE shop.zeros REPLICA IDENTITY FULL;
+         INSERT INTO shop.zeros VALUES (1, '-0', '-0'), (2, 0, 0), (3, 10, 0), (4, 2.5, 0.1), (5, '-Infinity', 0), (6, 0, 10)",
     );
     let condition = "region = 'EU' AND price > 100";
-    let job = &submit(&site.cluster, &script(site, "t", condition), &[]);
+    let both =
+        script(site, "t", condition).replacen("'hostname'", "'rows.filter.zeros' = 'v < 3 AND w < 3', 'hostname'", 1);
+    let job = &submit(&site.cluster, &both, &[]);
     await_filtered(site, job, "t", condition);
+    await_filtered(site, job, "zeros", "v < 3 AND w < 3");
     site.cluster.weir_json(&["cutover", job]);
 }
 

@@ -1,6 +1,7 @@
 //! Scenarios for the sink: types, keys and the check at submission.
 
 use serde_json::{Value, json};
+use weir_testkit::database::Product;
 
 use super::Site;
 use crate::support::capture::becomes;
@@ -119,6 +120,15 @@ pub(super) fn unique_keys_never_cause_a_silent_loss(site: &Site) {
     site.fails(&format!("{upsert} VALUES ('c', 1, 1)"), "violates a unique key");
     site.run(&format!("{upsert} VALUES ('a', 1, 9), ('b', 1, 1), ('a', 1, 2)"));
     assert_eq!(site.server.sql("SELECT k, n FROM seats ORDER BY k"), ["a|2", "b|1"]);
+}
+
+/// MariaDB does not store the sign.
+pub(super) fn a_negative_zero_keeps_its_sign(site: &Site) {
+    site.server.sql("CREATE TABLE zeros (d DOUBLE PRECISION, f FLOAT4)");
+    let table = site.table("zeros", "d DOUBLE, f FLOAT", "");
+    site.run(&format!("{table} INSERT INTO zeros VALUES (CAST('-0' AS DOUBLE), CAST('-0' AS FLOAT))"));
+    let expected = if site.product == Product::MariaDb { "0|0" } else { "-0|-0" };
+    assert_eq!(site.server.sql("SELECT d, f FROM zeros"), [expected]);
 }
 
 pub(super) fn a_rounded_key_is_deleted(site: &Site) {

@@ -15,8 +15,8 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::{Code, Error, Result};
 
 use self::collations::Equalities;
-use super::discovery;
 use super::evolution::{Constraints, evolve};
+use super::{discovery, parked_targets};
 
 /// A long query in the target must not make all others queue behind a statement.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,6 +74,7 @@ pub async fn cut_over(
     let mut source = discovery::connect(source).await?;
     let mut target = crate::jdbc::connect(target).await?;
     target.limit_lock_waits(LOCK_TIMEOUT).await?;
+    check_none_parked(parked_targets::find(&mut target, plan).await?.into_iter().map(|(table, _)| table))?;
     let mut pairs = Vec::new();
     for table in &plan.tables {
         let name = target.dialect().parse_table(&plan.target_of(table)?)?;
@@ -98,8 +99,12 @@ fn check_targets(plan: &Replication) -> Result<()> {
     if !matches!(plan.discovery.target, TargetKind::Database(_)) {
         return Err(Error::new(Code::FailedPrecondition, "topics and Iceberg tables have no indexes and no sequences"));
     }
-    if !plan.parked.is_empty() {
-        let names: Vec<_> = plan.parked.iter().map(ReplicatedTable::qualified_name).collect();
+    check_none_parked(&plan.parked)
+}
+
+fn check_none_parked<'a>(parked: impl IntoIterator<Item = &'a ReplicatedTable>) -> Result<()> {
+    let names: Vec<_> = parked.into_iter().map(ReplicatedTable::qualified_name).collect();
+    if !names.is_empty() {
         let message = format!("the targets of these parked tables are outdated: {}", discovery::listed(&names));
         return Err(Error::new(Code::FailedPrecondition, message).with_hint("`weir job show JOB` has the reasons."));
     }

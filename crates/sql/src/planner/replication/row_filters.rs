@@ -67,6 +67,8 @@ fn value_of(column: &ReplicatedColumn) -> Option<String> {
         .filter(|_| column.sql_type == "STRING" && !column.source_type.ends_with(']'))?
     {
         "character" | "bpchar" => Some(format!("RTRIM({name})")),
+        "real" | "float" | "float unsigned" => Some(format!("CAST({name} AS FLOAT)")),
+        "double precision" | "double" | "double unsigned" => Some(format!("CAST({name} AS DOUBLE)")),
         "numeric" | "decimal" => {
             // PostgreSQL sorts NaN above all numbers.
             let limit = format!("CAST('{}.{}' AS DECIMAL(38, 18))", "9".repeat(20), "9".repeat(18));

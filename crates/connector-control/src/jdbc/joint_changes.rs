@@ -1,0 +1,243 @@
+//! Applies the staged changes of several PostgreSQL tables as a whole, without knowing an order in which they are valid.
+//!
+//! The first of these methods that succeeds is used:
+//!
+//! 1. One statement per table and step, as in [`super::apply`].
+//! 2. One statement for all tables. PostgreSQL checks foreign keys at its end, so cycles and changed keys are accepted.
+//! 3. The same, after a replay of the earlier changes of each key. PostgreSQL checks unique keys row by row, so rows can
+//!    exchange their values only as they did in the source, through intermediate ones.
+//!
+//! Invariant: every method ends with the last change of each key, so a replay cannot affect the result.
+
+use std::collections::BTreeSet;
+
+use weir_connector_kinds::replication::is_fault_of_table;
+use weir_database_client::{ForeignKey, Session, TableName, is_caused_by_rows, is_lock_timeout, parents_first};
+use weir_types::{Code, Error, Result};
+
+use super::apply::{REJECTIONS_MAX, attempt_unless};
+use super::spelling::{self, OtherSpelling};
+use super::staged_changes::StagedChanges;
+
+/// The changes of a table, with the foreign keys that reference it.
+pub(super) struct LinkedChanges<'a> {
+    pub(super) changes: StagedChanges<'a>,
+    pub(super) references: Vec<Reference>,
+}
+
+/// A foreign key of any table, which need not have changes.
+pub(super) struct Reference {
+    pub(super) child: TableName,
+    pub(super) key: ForeignKey,
+    /// Whether the delete of a parent changes its children.
+    pub(super) acts_on_delete: bool,
+    acts_on_update: bool,
+}
+
+impl LinkedChanges<'_> {
+    /// Returns whether a referenced value can pass from one staged key to another.
+    fn can_move(&self, reference: &Reference) -> bool {
+        let key = self.changes.key();
+        let referenced: BTreeSet<&String> = reference.key.columns.iter().map(|(_, referenced)| referenced).collect();
+        referenced != key.iter().map(|column| &column.name).collect() || key.into_iter().any(spelling::has_spellings)
+    }
+
+    /// Returns whether the writes can change the rows of a child, whose own writes must therefore follow them.
+    pub(super) fn updates_child(&self, reference: &Reference) -> bool {
+        reference.acts_on_update && self.can_move(reference)
+    }
+
+    fn is_keyed(&self) -> bool {
+        !self.changes.key().is_empty()
+    }
+
+    fn children(&self) -> Vec<(TableName, ForeignKey)> {
+        self.references.iter().map(|reference| (reference.child.clone(), reference.key.clone())).collect()
+    }
+
+    fn write(&self) -> String {
+        self.changes.write(OtherSpelling::Reject)
+    }
+}
+
+/// Reads the references to the targets, and returns the tables with parents first.
+pub(super) async fn link<'a>(session: &mut Session, changes: &[StagedChanges<'a>]) -> Result<Vec<LinkedChanges<'a>>> {
+    let targets: Vec<TableName> = changes.iter().map(StagedChanges::target).collect();
+    let mut tables = Vec::new();
+    let mut parents = vec![Vec::new(); changes.len()];
+    for (parent, own) in changes.iter().enumerate() {
+        let references = references(session, &targets[parent]).await?;
+        for child in (0..targets.len()).filter(|child| references.iter().any(|it| it.child == targets[*child])) {
+            parents[child].push(parent);
+        }
+        tables.push(Some(LinkedChanges { changes: own.clone(), references }));
+    }
+    Ok(parents_first(&parents).into_iter().filter_map(|table| tables[table].take()).collect())
+}
+
+async fn references(session: &mut Session, parent: &TableName) -> Result<Vec<Reference>> {
+    let dialect = session.dialect();
+    let query = format!(
+        "SELECT k.oid, nspname, relname, confdeltype NOT IN ('a', 'r'), confupdtype NOT IN ('a', 'r'), own.attname, referenced.attname
+         FROM pg_constraint k JOIN pg_class c ON c.oid = coalesce(pg_partition_root(conrelid), conrelid)
+            JOIN pg_namespace n ON n.oid = relnamespace CROSS JOIN unnest(conkey, confkey) AS pair (own_number, referenced_number)
+            JOIN pg_attribute own ON own.attrelid = conrelid AND own.attnum = own_number
+            JOIN pg_attribute referenced ON referenced.attrelid = confrelid AND referenced.attnum = referenced_number
+         WHERE contype = 'f' AND confrelid = to_regclass({}) ORDER BY 1",
+        dialect.literal(&dialect.quote_table(parent))
+    );
+    let parts: Vec<[String; 7]> =
+        session.text_rows(&query).await?.into_iter().filter_map(|row| row.try_into().ok()).collect();
+    let reference = |parts: &[[String; 7]]| {
+        let [_, schema, name, on_delete, on_update, ..] = &parts[0];
+        let columns = parts.iter().map(|[.., own, referenced]| (own.clone(), referenced.clone())).collect();
+        Reference {
+            child: TableName::new(schema, name),
+            key: ForeignKey { parent: parent.clone(), columns },
+            acts_on_delete: on_delete == "t",
+            acts_on_update: on_update == "t",
+        }
+    };
+    Ok(parts.chunk_by(|one, next| one[0] == next[0]).map(reference).collect())
+}
+
+/// Applies all changes of `tables`, which are ordered with parents first, or else none. Returns the reason for a rejection.
+pub(super) async fn apply(session: &mut Session, tables: &[&LinkedChanges<'_>]) -> Result<Option<Error>> {
+    let mut statements = stepwise(tables);
+    let Some(mut error) = attempt(session, &statements).await? else { return Ok(None) };
+    let targets: BTreeSet<TableName> = tables.iter().map(|table| table.changes.target()).collect();
+    // One statement cannot change a row twice.
+    if !is_caused_by_rows(&error) || targets.len() < tables.len() {
+        return Ok(Some(error));
+    }
+    if !would_cascade_wrongly(session, tables).await? {
+        let simultaneous = simultaneous(tables);
+        match attempt(session, &simultaneous).await? {
+            None => return Ok(None),
+            Some(cause) if is_caused_by_rows(&cause) => (statements, error) = (simultaneous, cause),
+            // A table with rules cannot be part of such a statement.
+            Some(_) => {}
+        }
+    }
+    // A sink with an error mode has its own use for the earlier changes.
+    if !is_conflict(&error) || tables.iter().any(|table| table.changes.skips_rejected()) {
+        return Ok(Some(error));
+    }
+    session.execute("SAVEPOINT weir_replay").await?;
+    let mut rejection = Some(error);
+    // Thousands of changes can violate a foreign key until the last statement, so they are divided only if necessary.
+    for divides in [is_conflict, is_caused_by_rows] {
+        let has_omitted = replay(session, tables, divides).await?;
+        rejection = attempt(session, &statements).await?;
+        let Some(error) = &rejection else { break };
+        session.execute("ROLLBACK TO SAVEPOINT weir_replay").await?;
+        if !has_omitted || !is_conflict(error) {
+            break;
+        }
+    }
+    session.execute("RELEASE SAVEPOINT weir_replay").await?;
+    Ok(rejection)
+}
+
+/// Runs statements. If they fail because of a table, it undoes them and returns the reason.
+pub(super) async fn attempt(session: &mut Session, statements: &[String]) -> Result<Option<Error>> {
+    attempt_unless(session, statements, is_of_table).await
+}
+
+fn is_of_table(error: &Error) -> bool {
+    is_fault_of_table(error) || is_lock_timeout(error)
+}
+
+fn is_conflict(error: &Error) -> bool {
+    error.code == Code::AlreadyExists
+}
+
+fn stepwise(tables: &[&LinkedChanges<'_>]) -> Vec<String> {
+    let deletes = |is_referenced: bool| {
+        let keyed = tables.iter().rev().filter(|table| table.is_keyed());
+        keyed.filter(move |table| table.references.is_empty() != is_referenced).map(|table| table.changes.delete(&[]))
+    };
+    deletes(false).chain(tables.iter().map(|table| table.write())).chain(deletes(true)).collect()
+}
+
+fn simultaneous(tables: &[&LinkedChanges<'_>]) -> Vec<String> {
+    let keyed = || tables.iter().filter(|table| table.is_keyed());
+    let parts = keyed().map(|table| table.changes.delete(&[])).chain(tables.iter().map(|table| table.write()));
+    let parts: Vec<String> =
+        parts.enumerate().map(|(index, part)| format!("weir_{index} AS ({part} RETURNING 1)")).collect();
+    // Reading the results runs the deletes first, so that they release the values of unique keys.
+    let counts: Vec<String> = (0..parts.len()).map(|index| format!("(SELECT count(*) FROM weir_{index})")).collect();
+    let mut statements = vec![format!("WITH {} SELECT {}", parts.join(", "), counts.join(" + "))];
+    // ON UPDATE CASCADE runs after that statement, when a child may mean the new owner of a value.
+    let is_updated = |child: &TableName| {
+        tables.iter().any(|table| table.references.iter().any(|it| it.child == *child && table.updates_child(it)))
+    };
+    statements.extend(keyed().filter(|table| is_updated(&table.changes.target())).map(|table| table.write()));
+    statements
+}
+
+/// Returns whether a deleted row can leave a referenced value to a written one, whose children the delete would then change.
+async fn would_cascade_wrongly(session: &mut Session, tables: &[&LinkedChanges<'_>]) -> Result<bool> {
+    for table in tables.iter().filter(|table| table.is_keyed()) {
+        for reference in table.references.iter().filter(|it| it.acts_on_delete && table.can_move(it)) {
+            if finds_row(session, &table.changes.inherited_values(&reference.key)).await? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Returns whether a query has a row, or cannot be run because of a table.
+pub(super) async fn finds_row(session: &mut Session, query: &str) -> Result<bool> {
+    session.execute("SAVEPOINT weir_query").await?;
+    let is_found = match session.strings(&format!("{query} LIMIT 1")).await {
+        Err(error) if is_of_table(&error) => true,
+        rows => !rows?.is_empty(),
+    };
+    session.execute("ROLLBACK TO SAVEPOINT weir_query; RELEASE SAVEPOINT weir_query").await?;
+    Ok(is_found)
+}
+
+/// Applies as many changes as possible in the order of their arrival. A rejected part is halved if `divides` accepts the
+/// error. Returns whether any other part has been omitted.
+async fn replay(session: &mut Session, tables: &[&LinkedChanges<'_>], divides: fn(&Error) -> bool) -> Result<bool> {
+    let keyed = || tables.iter().filter(|table| table.is_keyed());
+    for table in keyed().rev() {
+        attempt(session, &[table.changes.delete(&table.children())]).await?;
+    }
+    let mut rejections = 0;
+    let mut has_omitted = false;
+    for table in keyed() {
+        let children = table.children();
+        let statements = |part: &StagedChanges<'_>| [part.delete(&children), part.write(OtherSpelling::Reject)];
+        if attempt(session, &statements(&table.changes)).await?.is_none_or(|error| !is_conflict(&error)) {
+            continue;
+        }
+        let mut stack = vec![table.changes.clone()];
+        let mut rejected_before = usize::MAX;
+        loop {
+            let mut rejected = Vec::new();
+            while rejections < REJECTIONS_MAX
+                && let Some(part) = stack.pop()
+            {
+                match (attempt(session, &statements(&part)).await?, part.halves()) {
+                    (None, _) => {}
+                    (Some(error), _) if !divides(&error) => has_omitted = true,
+                    (Some(_), Some([first, second])) => stack.extend([second, first]),
+                    (Some(_), None) => {
+                        rejections += 1;
+                        rejected.push(part);
+                    }
+                }
+            }
+            if rejected.is_empty() || rejected.len() == rejected_before {
+                break;
+            }
+            // The next pass runs backwards, so it resolves a whole chain in which each change needs the following one.
+            rejected_before = rejected.len();
+            stack = rejected;
+        }
+    }
+    Ok(has_omitted)
+}

@@ -1,0 +1,113 @@
+//! Tests replications into a dumped PostgreSQL schema whose user may not skip its foreign keys.
+
+use weir_testkit::database::{PASSWORD, Product};
+
+use super::Site;
+use super::databases::{await_equal, copy_in, statement};
+use crate::support::capture::becomes;
+use crate::support::submit;
+
+/// Stores and their staff form a cycle, as in Pagila. The table `tags` has no foreign key.
+const SCHEMA: &str = "
+    CREATE TABLE #.stores (id INT PRIMARY KEY, manager INT NOT NULL UNIQUE);
+    CREATE TABLE #.staff (id INT PRIMARY KEY, store INT NOT NULL REFERENCES #.stores ON UPDATE CASCADE ON DELETE RESTRICT,
+        boss INT REFERENCES #.staff ON UPDATE CASCADE, email TEXT NOT NULL UNIQUE, age INT NOT NULL);
+    ALTER TABLE #.stores ADD FOREIGN KEY (manager) REFERENCES #.staff ON UPDATE CASCADE ON DELETE RESTRICT;
+    CREATE TABLE #.topics (id INT PRIMARY KEY, code TEXT UNIQUE);
+    CREATE TABLE #.notes (id INT PRIMARY KEY, topic INT REFERENCES #.topics ON DELETE CASCADE, stars INT,
+        code TEXT REFERENCES #.topics (code) ON UPDATE CASCADE);
+    CREATE TABLE #.replies (id INT PRIMARY KEY, note INT REFERENCES #.notes ON DELETE CASCADE DEFERRABLE);
+    CREATE TABLE #.tags (id INT PRIMARY KEY, uses INT);";
+const ROWS: &str = "
+    WITH stores AS (INSERT INTO shop.stores VALUES (1, 1), (2, 2))
+    INSERT INTO shop.staff SELECT n, 1 + n % 2, 1 + n % 300, 'e' || n, 30 FROM generate_series(1, 300) n;
+    INSERT INTO shop.topics VALUES (1, 'a'), (2, 'b'), (3, 'c'); INSERT INTO shop.notes VALUES (1, 1, 1, 'b'), (2, 2, 1, 'c');
+    INSERT INTO shop.replies VALUES (1, 1); INSERT INTO shop.tags VALUES (1, 0)";
+const ALL: [&str; 6] = ["stores", "staff", "topics", "notes", "replies", "tags"];
+const CHECK: &str = "ALTER TABLE copy.notes ADD CONSTRAINT positive CHECK (stars > 0)";
+
+/// Returns the query for a digest that PostgreSQL computes of each table.
+fn digests(tables: &[&str]) -> String {
+    let digest = |table: &&str| format!("SELECT '{table}', md5(string_agg(t::text, '' ORDER BY id)) FROM #.{table} t;");
+    tables.iter().map(digest).collect::<Vec<_>>().concat()
+}
+
+#[track_caller]
+fn await_parked(site: &Site, job: &str, tables: &[&str]) {
+    becomes(tables, || {
+        let shown = site.show(job);
+        assert_ne!(shown["state"], "FAILED", "{}", shown["failure"]);
+        let message = shown["out_of_sync"]["message"].to_string();
+        ALL.into_iter().filter(|table| message.contains(&format!("table shop.{table} is parked"))).collect::<Vec<_>>()
+    });
+    let others = digests(&Vec::from_iter(ALL.into_iter().filter(|table| !tables.contains(table))));
+    becomes(site.server.sql(&others.replace('#', "shop")), || site.server.sql(&others.replace('#', "copy")));
+}
+
+#[test]
+fn enforced_foreign_keys_accept_ordinary_changes_and_park_only_the_rejected_tables() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    site.server.sql(&format!(
+        "CREATE ROLE writer LOGIN PASSWORD '{PASSWORD}'; CREATE SCHEMA shop; CREATE SCHEMA copy AUTHORIZATION writer;
+         {} {ROWS}; SET ROLE writer; {}",
+        SCHEMA.replace('#', "shop"),
+        SCHEMA.replace('#', "copy")
+    ));
+    let target = copy_in(&site.server).replace(&format!("'{}'", site.server.user()), "'writer'");
+    let script = statement(site, ", 'target.existing-rows' = 'delete'", &target).replace("'1 s'", "'200 ms'");
+    let job = &submit(&site.cluster, &script, &[]);
+    let all = &digests(&ALL);
+    await_equal(site, job, all);
+
+    // Unique values are exchanged, the keys of parents change, and a referenced value passes to another row.
+    let ordinary = |round: u32| {
+        format!(
+            "BEGIN; UPDATE shop.stores SET manager = manager + 10 WHERE manager = 1;
+             UPDATE shop.stores SET manager = 1 WHERE manager = 2; UPDATE shop.stores SET manager = 2 WHERE manager = 11;
+             UPDATE shop.staff SET email = 't' WHERE id = 3{round}; UPDATE shop.staff SET email = 'e3{round}' WHERE id = 2{round};
+             UPDATE shop.staff SET email = 'e2{round}' WHERE id = 3{round}; UPDATE shop.staff SET id = -id WHERE id = 10{round}; UPDATE shop.stores SET id = id + 10; COMMIT;"
+        )
+    };
+    site.server.sql(&format!(
+        "{} BEGIN; UPDATE shop.topics SET code = 'd' WHERE id = 2; UPDATE shop.topics SET code = 'b' WHERE id = 3;
+         UPDATE shop.staff SET id = -7 WHERE id = 7; COMMIT",
+        ordinary(1)
+    ));
+    await_equal(site, job, all);
+    site.server.sql("ALTER TABLE shop.staff ALTER age DROP NOT NULL; UPDATE shop.staff SET age = NULL WHERE id = 5");
+    await_equal(site, job, all);
+
+    // The delete of the topic would cascade to the outdated note, and to its reply.
+    site.server.sql(&format!(
+        "{CHECK}; BEGIN; INSERT INTO shop.notes VALUES (3, 2, 0), (4, 2, 1); INSERT INTO shop.replies VALUES (2, 3);
+         UPDATE shop.notes SET topic = 2 WHERE id = 1; DELETE FROM shop.topics WHERE id = 1; UPDATE shop.tags SET uses = 1; {}",
+        ordinary(2).replace("BEGIN;", "")
+    ));
+    let parked = ["topics", "notes", "replies"];
+    await_parked(site, job, &parked);
+    assert!(site.show(job)["out_of_sync"]["message"].to_string().contains("positive"));
+    assert!(site.cluster.weir(&["cutover", job, "--skip-comparison"]).stderr.contains("parked"));
+
+    // Parked changes follow schema changes and resyncs. The log does not have the delete of the parked note.
+    site.server.sql("ALTER TABLE shop.notes RENAME stars TO rank; UPDATE shop.notes SET rank = 2 WHERE id = 2");
+    becomes(true, || site.server.try_sql("SELECT rank FROM copy.notes").is_ok());
+    site.server.sql("ALTER TABLE shop.notes ADD views INT DEFAULT 7; DELETE FROM shop.notes WHERE id = 4");
+    becomes(true, || site.server.try_sql("SELECT views FROM copy.notes").is_ok());
+    becomes(0, || site.cluster.weir(&["resync", job]).code);
+    site.server.sql(&ordinary(3));
+    await_parked(site, job, &parked);
+    site.server.sql("ALTER TABLE copy.notes DROP CONSTRAINT positive");
+    await_equal(site, job, all);
+
+    site.server.sql("ALTER TABLE copy.tags ADD CHECK (uses > 0); INSERT INTO shop.tags VALUES (2, 0), (3, 1)");
+    await_parked(site, job, &["tags"]);
+    assert_ne!(site.cluster.weir(&["resync", job, "shop.tags", "--check"]).code, 0);
+    site.cluster.weir_json(&["cancel", job]);
+    site.server.sql("DELETE FROM shop.tags WHERE id = 2");
+    let job = &submit(&site.cluster, &script, &[]);
+    await_equal(site, job, all);
+    site.cluster.weir_json(&["cancel", job]);
+    becomes(["0"], || site.server.sql("SELECT COUNT(*) FROM pg_tables WHERE tablename LIKE 'weir%'"));
+    let keys = "SELECT COUNT(*) FROM pg_constraint WHERE contype = 'f' AND connamespace = 'copy'::regnamespace";
+    assert_eq!(site.server.sql(keys), ["6"]);
+}
