@@ -7,11 +7,12 @@ mod cache;
 pub(crate) mod matcher;
 
 use tokio::sync::mpsc;
+use tracing::info;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::batch_size::BatchSize;
 use weir_dataflow::calc::{Calc, Rest};
 use weir_dataflow::element::Batch;
-use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
+use weir_dataflow::lookup::{Change, Changes, LookupContext, Table, TableLoader};
 use weir_dataflow::read_schedule::ReadSchedule;
 use weir_dataflow::source::{Source, SourceContext, SourceEvent};
 use weir_dataflow::warnings::SourceWarnings;
@@ -52,15 +53,22 @@ pub(crate) fn open(context: LookupContext) -> Result<Changes> {
     Ok(changes)
 }
 
-/// Loads all rows of bounded splits into an index.
-pub(crate) async fn load(context: &LookupContext, splits: Vec<SplitPosition>) -> Result<Index> {
-    let mut index = Index::new(&context.spec)?;
+/// Loads all rows of bounded splits, for the join that receives from `sender`. Blocks if the table goes to disk.
+pub(crate) async fn load(context: &LookupContext, splits: Vec<SplitPosition>, sender: &Sender) -> Result<Table> {
+    // The join first takes the previous version. Otherwise, versions would pile up while it is backpressured.
+    drop(sender.reserve_many(sender.max_capacity()).await);
+    let is_wanted = || !sender.is_closed();
+    let mut loader = TableLoader::new(&context.spec, &context.space)?;
     let mut reader = Reader::new(context, splits)?;
     while let Some(rows) = reader.next().await? {
-        index.append(rows)?;
+        loader.append(rows, &is_wanted)?;
     }
-    index.build_index();
-    Ok(index)
+    let loaded = loader.finish(&is_wanted)?;
+    info!(
+        table = %context.spec.table.table, rows = loaded.row_count(), bytes = loaded.memory_bytes(),
+        disk_bytes = loaded.disk_bytes(), "lookup table read"
+    );
+    Ok(loaded)
 }
 
 /// Reads a lookup table's rows, adds its computed columns, and drops the rows that the join condition excludes.
@@ -75,7 +83,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn new(context: &LookupContext, splits: Vec<SplitPosition>) -> Result<Self> {
-        let LookupContext { spec, io, store_address, name, warnings } = context;
+        let LookupContext { spec, io, store_address, name, warnings, .. } = context;
         let table = &spec.table;
         let computed = table.calc.as_ref().map(|calc| Calc::from_spec(calc, &table.scan_schema, &spec.scanned));
         let kept = Calc::from_spec(&spec.calc, &spec.scanned, &spec.schema);

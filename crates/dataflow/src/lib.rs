@@ -64,7 +64,7 @@ pub trait ConnectorFactory: Send + Sync {
         None
     }
 
-    /// Creates the client of a lookup table that is queried by key, or returns `None` if the table is held in memory.
+    /// Creates the client of a lookup table that is queried by key, or returns `None` if the table is read as a whole.
     ///
     /// # Errors
     /// If the options are invalid.

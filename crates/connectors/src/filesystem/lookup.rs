@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tracing::info;
 use weir_connector_control::filesystem::listing::TableFiles;
 use weir_connector_kinds::filesystem::{LOOKUP_RELOAD_INTERVAL, files as splits};
 use weir_dataflow::lookup::{Change, LookupContext};
@@ -24,15 +23,14 @@ pub(super) async fn files(context: &LookupContext, sender: &Sender) -> Result<()
         let connector = spec.clone();
         let listed = tokio::task::spawn_blocking(move || TableFiles::of(&connector)?.list(u64::MAX)).await;
         let loaded = match listed.unwrap_or_else(|_| Err(Error::internal("a file operation was interrupted"))) {
-            Ok(found) => load(context, splits(found.into_iter().map(|file| file.name))).await,
+            Ok(found) => load(context, splits(found.into_iter().map(|file| file.name)), sender).await,
             // The directory may not be mounted yet.
             Err(error) if error.code == Code::NotFound => Err(Error { code: Code::Io, ..error }),
             Err(error) => Err(error),
         };
         let wait = match loaded {
-            Ok(index) => {
-                info!(%table, rows = index.len(), bytes = index.bytes(), "lookup table read");
-                if sender.send(Ok(Change::Read(Box::new(index)))).await.is_err() {
+            Ok(rows) => {
+                if sender.send(Ok(Change::Read(Box::new(rows)))).await.is_err() {
                     return Ok(());
                 }
                 context.warnings.clear(table);

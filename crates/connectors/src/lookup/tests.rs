@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_dataflow::ConnectorFactory;
-use weir_dataflow::lookup::{Change, Changes, Index, LookupContext};
+use weir_dataflow::lookup::{Change, Changes, LookupContext, Table};
+use weir_dataflow::memory::MemoryBudget;
 use weir_dataflow::warnings::SourceWarnings;
 use weir_sql::{PlanContext, plan};
 use weir_types::graph::{LookupJoinSpec, OperatorSpec};
@@ -39,13 +40,14 @@ fn open(spec: LookupJoinSpec, store_address: &str) -> Changes {
 fn open_with_warnings(spec: LookupJoinSpec, store_address: &str, warnings: SourceWarnings) -> Changes {
     let io = tokio::runtime::Handle::current();
     let store_address = StoreAddress { address: store_address.to_owned(), ..StoreAddress::default() };
-    let context = LookupContext { spec, io, store_address, name: "test".to_owned(), warnings };
+    let space = MemoryBudget::unlimited().lookup_space("LookupJoin");
+    let context = LookupContext { spec, io, store_address, name: "test".to_owned(), warnings, space };
     Connectors.lookup(context).unwrap()
 }
 
-async fn read(changes: &mut Changes) -> Box<Index> {
+async fn read(changes: &mut Changes) -> Box<Table> {
     match changes.recv().await.unwrap().unwrap() {
-        Change::Read(index) => index,
+        Change::Read(table) => table,
         Change::Added(rows) => panic!("{rows:?}"),
     }
 }
@@ -64,11 +66,11 @@ async fn files_are_reloaded_at_the_configured_interval() {
         directory.path().display()
     );
     let mut changes = open(spec(&options), "");
-    assert_eq!(read(&mut changes).await.len(), 3, "rows that the condition leaves out are not kept");
+    assert_eq!(read(&mut changes).await.row_count(), 3, "rows that the condition leaves out are not kept");
     // Create the file atomically: a reload that sees a partial line is retried only much later.
     fs::write(directory.path().join(".b"), rows(5..7, "b")).unwrap();
     fs::rename(directory.path().join(".b"), directory.path().join("b.json")).unwrap();
-    while read(&mut changes).await.len() != 5 {}
+    while read(&mut changes).await.row_count() != 5 {}
 }
 
 #[tokio::test]
@@ -81,7 +83,7 @@ async fn skipped_records_of_a_lookup_table_raise_a_warning() {
     );
     let warnings = SourceWarnings::default();
     let mut changes = open_with_warnings(spec(&options), "", warnings.clone());
-    assert_eq!(read(&mut changes).await.len(), 3);
+    assert_eq!(read(&mut changes).await.row_count(), 3);
     let messages: Vec<String> = warnings.current().into_iter().map(|warning| warning.message).collect();
     assert_eq!(messages, ["table t: malformed records were skipped"]);
 }
@@ -91,7 +93,7 @@ async fn files_are_read_once_unless_asked_otherwise() {
     let directory = tempfile::tempdir().unwrap();
     let options = format!("'connector' = 'filesystem', 'path' = '{}', 'format' = 'json'", directory.path().display());
     let mut changes = open(spec(&options), "");
-    assert!(read(&mut changes).await.is_empty(), "a directory without files is a table without rows");
+    assert_eq!(read(&mut changes).await.row_count(), 0, "a directory without files is a table without rows");
     assert!(changes.recv().await.is_none());
 }
 
@@ -110,7 +112,7 @@ async fn a_stream_is_read_up_to_its_end_and_then_followed() {
     store.fill(&stream, 2, &[record(0, r#"{"k":1,"v":"a"}"#), record(1, r#"{"k":2,"v":"b"}"#)]).await;
     let options = "'connector' = 'stream-store', 'stream' = 'dims/t', 'format' = 'json'";
     let mut changes = open(spec(options), &store.address);
-    assert_eq!(read(&mut changes).await.len(), 2);
+    assert_eq!(read(&mut changes).await.row_count(), 2);
     store.fill(&stream, 2, &[record(1, r#"{"k":3,"v":"x"}"#), record(1, r#"{"k":4,"v":"d"}"#)]).await;
     match changes.recv().await.unwrap().unwrap() {
         Change::Added(rows) => assert_eq!(rows.num_rows(), 1),

@@ -1,6 +1,5 @@
 //! Reads a stream as the table of a lookup join.
 
-use tracing::info;
 use weir_connector_kinds::stream_store::stream;
 use weir_dataflow::lookup::{Change, LookupContext};
 use weir_net::outbound::Retry;
@@ -17,18 +16,17 @@ pub(super) async fn follow(context: &LookupContext, sender: &Sender) -> Result<(
     let client = StoreClient::of(&context.store_address)?;
     let describe = async || Retry::default().run(|| client.describe_stream(&name)).await;
     let split = |from: Offset, info: &PartitionInfo, end| splits::stream_partition(info.partition, from, end);
-    let (info, index) = loop {
+    let (info, table) = loop {
         let info = describe().await?;
         let until_now = info.partitions.iter().map(|info| split(info.head, info, Some(info.stable_end))).collect();
-        let index = load(context, until_now).await?;
+        let table = load(context, until_now, sender).await?;
         // No pin protects this read, so compaction may have replaced a row by one that lies beyond its end.
         let is_whole = |(old, new): (&PartitionInfo, &PartitionInfo)| new.compacted_before <= old.stable_end;
         if !info.options.retention.compact || info.partitions.iter().zip(&describe().await?.partitions).all(is_whole) {
-            break (info, index);
+            break (info, table);
         }
     };
-    info!(table = %context.spec.table.table, rows = index.len(), bytes = index.bytes(), "lookup table read");
-    if sender.send(Ok(Change::Read(Box::new(index)))).await.is_err() {
+    if sender.send(Ok(Change::Read(Box::new(table)))).await.is_err() {
         return Ok(());
     }
     let from_now = info.partitions.iter().map(|info| split(info.stable_end, info, None)).collect();

@@ -34,7 +34,9 @@ use std::task::{Context, Poll, ready};
 
 use tokio::time::Instant;
 use weir_operators::element::{Batch, Watermark};
+use weir_operators::lookup::LookupJoin;
 use weir_operators::operator::{Collector, Operator, Progress};
+use weir_types::control::SpillProgress;
 use weir_types::graph::Output;
 use weir_types::ids::{BarrierId, OperatorUid};
 use weir_types::transaction::SinkTransaction;
@@ -67,6 +69,8 @@ pub enum Stage {
     Operator(Box<dyn Operator>),
     /// Passes rows to a keyed operator whose state may be on disk.
     Spilling(Box<Spilling>),
+    /// Passes rows to a lookup join whose table may be on disk.
+    Lookup(Box<LookupJoin>),
     /// Writes rows to a sink.
     Sink(Box<dyn Sink>),
 }
@@ -76,6 +80,7 @@ impl Stage {
         match self {
             Self::Operator(operator) => Some(operator.as_ref()),
             Self::Spilling(spilling) => Some(spilling.as_ref()),
+            Self::Lookup(join) => Some(join.as_ref()),
             Self::Head | Self::Sink(_) => None,
         }
     }
@@ -84,12 +89,21 @@ impl Stage {
         match self {
             Self::Operator(operator) => Some(operator.as_mut()),
             Self::Spilling(spilling) => Some(spilling.as_mut()),
+            Self::Lookup(join) => Some(join.as_mut()),
             Self::Head | Self::Sink(_) => None,
         }
     }
 
     fn spilling(&self) -> Option<&Spilling> {
         if let Self::Spilling(spilling) = self { Some(spilling) } else { None }
+    }
+
+    fn spill_progress(&self) -> SpillProgress {
+        match self {
+            Self::Spilling(spilling) => spilling.spill_progress(),
+            Self::Lookup(join) => join.spill_progress(),
+            Self::Head | Self::Operator(_) | Self::Sink(_) => SpillProgress::default(),
+        }
     }
 }
 
@@ -288,6 +302,7 @@ impl Node {
             (Stage::Head, Task::Rows(Arrival { batch, .. })) => return out.emit(Output::Main, batch),
             (Stage::Operator(operator), task) => task.run(operator.as_mut(), self.time_order.as_mut(), &mut out),
             (Stage::Spilling(spilling), task) => task.run(spilling.as_mut(), self.time_order.as_mut(), &mut out),
+            (Stage::Lookup(join), task) => task.run(join.as_mut(), self.time_order.as_mut(), &mut out),
             (Stage::Sink(sink), Task::Rows(Arrival { input, batch, .. })) => {
                 out.flow.rows_out += batch.len() as u64;
                 out.flow.call.rows_out += batch.len() as u64;
@@ -313,7 +328,9 @@ impl Node {
 
     fn account_state(&mut self) -> Result<()> {
         let Some(operator) = self.stage.operator() else { return Ok(()) };
-        let bytes = operator.state_bytes() + self.time_order.as_ref().map_or(0, TimeOrder::memory);
+        // A lookup table has its own account, because it takes memory before its join exists.
+        let state_bytes = if matches!(self.stage, Stage::Lookup(_)) { 0 } else { operator.state_bytes() };
+        let bytes = state_bytes + self.time_order.as_ref().map_or(0, TimeOrder::memory);
         self.account.set_spillable(bytes, self.stage.spilling().map(Spilling::spillable).unwrap_or_default())
     }
 

@@ -136,6 +136,11 @@ impl MemoryBudget {
         self.pool.used.load(Ordering::Relaxed)
     }
 
+    /// Returns the part of [`MemoryBudget::used`] that no operator can spill key by key.
+    pub(crate) fn unspillable(&self) -> u64 {
+        self.used().saturating_sub(self.pool.spillable.load(Ordering::Relaxed))
+    }
+
     /// Returns the bytes that snapshots hold in addition to channels and state.
     pub fn used_by_snapshots(&self) -> u64 {
         self.pool.snapshots.load(Ordering::Relaxed)

@@ -14,6 +14,7 @@ pub mod input_gate;
 pub(crate) mod isolation;
 mod key_sampler;
 pub(crate) mod load;
+mod lookup_space;
 pub mod memory;
 pub mod metrics;
 mod migration;

@@ -79,6 +79,24 @@ impl Finder {
         Ok(())
     }
 
+    /// Returns the hash of each of `keys`, or `None` for a key that contains a null.
+    pub(super) fn hashes(&self, keys: &[ArrayRef]) -> Result<Vec<Option<u64>>> {
+        let mut hashes: Vec<Option<u64>> = match self {
+            Self::Words(_) => {
+                let keys = as_words(keys)?;
+                keys.as_primitive::<Int64Type>().values().iter().map(|key| Some(xxh3_64(&key.to_le_bytes()))).collect()
+            }
+            Self::Encoded(encoded) => {
+                let keys = encoded.converter.convert_columns(keys).map_err(failed)?;
+                keys.iter().map(|key| Some(xxh3_64(key.data()))).collect()
+            }
+        };
+        for nulls in keys.iter().filter_map(|key| key.logical_nulls()) {
+            (0..hashes.len()).filter(|row| nulls.is_null(*row)).for_each(|row| hashes[row] = None);
+        }
+        Ok(hashes)
+    }
+
     /// Inserts rows numbered from `first`. Fills `former` with the previous last row of each row's key.
     pub(super) fn insert(&mut self, keys: &[ArrayRef], first: u32, former: &mut Vec<u32>) -> Result<()> {
         former.clear();

@@ -1,4 +1,4 @@
-//! Holds all rows of a lookup table in memory, indexed by the lookup key.
+//! Holds rows of a lookup table in memory, indexed by the lookup key.
 
 use std::sync::Arc;
 
@@ -45,6 +45,8 @@ pub struct Index {
     scratch: Vec<u32>,
     /// The largest offset that a column can hold. Chunks that would exceed it together are not concatenated.
     pub(super) offset_max: usize,
+    /// The size up to which chunks are concatenated.
+    pub(super) chunk_bytes_max: usize,
 }
 
 /// The record of which rows have been replaced by a newer row with the same primary key.
@@ -99,6 +101,7 @@ impl Index {
             replaced,
             scratch: Vec::new(),
             offset_max: i32::MAX as usize,
+            chunk_bytes_max: usize::MAX,
         })
     }
 
@@ -158,10 +161,16 @@ impl Index {
         Ok(())
     }
 
-    /// Returns whether two chunks can be concatenated without overflowing the offsets of any column.
+    /// Returns whether the last two chunks can be concatenated without exceeding the size of a chunk or the offsets of any column.
     fn fit(&self, left: &RecordBatch, right: &RecordBatch) -> bool {
         let mut columns = left.columns().iter().zip(right.columns());
         columns.all(|(left, right)| extent(&left.to_data()) + extent(&right.to_data()) <= self.offset_max)
+            && self.size_from(self.before.len() - left.num_rows() - right.num_rows()) <= self.chunk_bytes_max
+    }
+
+    /// Returns the size of the rows from the number `first` on.
+    fn size_from(&self, first: usize) -> usize {
+        self.bytes[first..].iter().map(|bytes| *bytes as usize).sum()
     }
 
     fn rebuild(&mut self) -> Result<()> {
@@ -192,6 +201,18 @@ impl Index {
     /// Optimises the index for lookups. Call this after the table has been loaded.
     pub fn build_index(&mut self) {
         self.finder.build_index();
+    }
+
+    /// Returns the rows in the order in which they were added, including those that have been replaced since.
+    pub(super) fn chunks(&self) -> Vec<RecordBatch> {
+        self.chunks.iter().map(|(_, rows)| rows.clone()).collect()
+    }
+
+    /// Returns whether any of `keys` has ever had a row.
+    pub(super) fn contains_any(&self, keys: &[ArrayRef]) -> Result<bool> {
+        let mut found = Vec::new();
+        self.finder.find(keys, &mut found)?;
+        Ok(found.iter().any(|row| *row != NONE))
     }
 
     /// Returns the number of rows that have not been replaced.

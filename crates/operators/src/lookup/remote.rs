@@ -71,7 +71,7 @@ impl AsyncFunction for RemoteLookup {
             if rows.num_rows() > 0 {
                 add_rows(&mut probe.index, &calcs, Batch::inserts(rows))?;
             }
-            probe.start(batch)?;
+            probe.start(batch, true)?;
             Ok(Box::new(std::iter::from_fn(move || probe.next_batch().transpose())) as Results)
         }))
     }

@@ -1,5 +1,7 @@
 //! Tests of the index and the join over scripted changes of a table.
 
+mod spilling;
+
 use std::collections::BTreeMap;
 
 use arrow::array::{Array, Int64Array, StringArray};
@@ -66,13 +68,17 @@ fn take(out: &mut Collected) -> Vec<(i64, Option<String>)> {
     pairs.collect()
 }
 
+fn read(spec: &LookupJoinSpec, space: &Arc<dyn TableSpace>, rows: RecordBatch) -> Change {
+    let mut loader = TableLoader::new(spec, space).unwrap();
+    loader.append(rows, &|| true).unwrap();
+    Change::Read(Box::new(loader.finish(&|| true).unwrap()))
+}
+
 async fn join(spec: LookupJoinSpec, rows: RecordBatch) -> (LookupJoin, mpsc::Sender<Result<Change>>) {
     let (sender, changes) = mpsc::channel(8);
-    let mut index = Index::new(&spec).unwrap();
-    index.append(rows).unwrap();
-    index.build_index();
-    sender.send(Ok(Change::Read(Box::new(index)))).await.ok().unwrap();
-    (LookupJoin::new(spec, joined_schema(), changes, 2).await.unwrap(), sender)
+    let space = spilling::space(u64::MAX);
+    sender.send(Ok(read(&spec, &space, rows))).await.ok().unwrap();
+    (LookupJoin::new(spec, joined_schema(), changes, space, 2).await.unwrap(), sender)
 }
 
 #[tokio::test]
@@ -110,9 +116,7 @@ async fn rows_join_with_the_table_contents_at_arrival() {
     sender.send(Ok(Change::Added(table(&[(Some(3), "c"), (Some(1), "a2")])))).await.ok().unwrap();
     join.process(batch(&[(2, 0), (3, 0), (1, 0)]), &mut out).unwrap();
     assert_eq!(take(&mut out), [(2, text("b")), (3, text("c")), (1, text("a")), (1, text("a2"))]);
-    let mut anew = Index::new(&spec(false, &[])).unwrap();
-    anew.append(table(&[(Some(3), "z")])).unwrap();
-    sender.send(Ok(Change::Read(Box::new(anew)))).await.ok().unwrap();
+    sender.send(Ok(read(&spec(false, &[]), &join.space, table(&[(Some(3), "z")])))).await.ok().unwrap();
     join.process(batch(&[(2, 0), (3, 0)]), &mut out).unwrap();
     assert_eq!(take(&mut out), [(3, text("z"))]);
     sender.send(Err(Error::internal("the file is gone"))).await.ok().unwrap();

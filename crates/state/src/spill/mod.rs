@@ -17,6 +17,7 @@ mod eviction;
 mod frozen;
 mod items;
 mod key_run;
+mod map;
 mod merge;
 mod rows;
 mod run;
@@ -37,6 +38,7 @@ pub use items::{
     Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, MergedItems,
     Outline, SPARE_ROWS_PARTS,
 };
+pub use map::{MapEntries, SpilledMap};
 pub use merge::{Merge, Merged};
 pub use tables::{Layout, Limits, Loaded, SpilledTables, key_too_large};
 pub use timers::Timer;

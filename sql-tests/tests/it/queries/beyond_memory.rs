@@ -35,7 +35,7 @@ fn submit(cluster: &Cluster, keys: u64, rate: u64, query: &str, flags: &[&str]) 
     cluster.weir_json(&[&["run", "-d"], flags, &[&file]].concat())["id"].as_str().expect("a job id").to_owned()
 }
 
-fn disk_bytes(detail: &JobDetail) -> u64 {
+pub(crate) fn disk_bytes(detail: &JobDetail) -> u64 {
     let subtasks = detail.chains.iter().flat_map(|chain| &chain.subtasks);
     subtasks.filter_map(|subtask| subtask.spill).map(|spill| spill.disk_bytes).sum()
 }

@@ -11,6 +11,7 @@ mod edges;
 mod firsts;
 mod function_reference;
 mod generated;
+mod large_lookups;
 mod moves;
 mod nexmark;
 mod processes;

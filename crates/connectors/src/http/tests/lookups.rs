@@ -6,6 +6,7 @@ use arrow::array::{ArrayRef, StringArray};
 use serde_json::json;
 use weir_dataflow::ConnectorFactory;
 use weir_dataflow::lookup::{LookupClient, LookupContext};
+use weir_dataflow::memory::MemoryBudget;
 use weir_sql::{PlanContext, plan};
 use weir_testkit::http_service::HttpService;
 use weir_types::graph::{JobGraph, OperatorSpec};
@@ -39,6 +40,7 @@ fn open(columns: &str, options: &str) -> Box<dyn LookupClient> {
         store_address: Default::default(),
         name: "test".to_owned(),
         warnings: Default::default(),
+        space: MemoryBudget::unlimited().lookup_space("LookupJoin"),
     };
     Connectors.lookup_client(context).unwrap().unwrap()
 }

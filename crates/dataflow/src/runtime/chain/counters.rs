@@ -99,7 +99,7 @@ impl Node {
                 progress.late_rows = operator.late_rows();
                 progress.expiry = operator.expiry_counts();
                 progress.state_bytes = operator.state_bytes();
-                progress.disk_bytes = self.stage.spilling().map_or(0, |spilling| spilling.spill_progress().disk_bytes);
+                progress.disk_bytes = self.stage.spill_progress().disk_bytes;
             }
             all.push(progress);
         }
@@ -142,9 +142,7 @@ impl OperatorChain {
                 totals.state_bytes += operator.state_bytes();
                 totals.late_rows += operator.late_rows();
             }
-            if let Some(spilling) = stage.spilling() {
-                totals.spill += spilling.spill_progress();
-            }
+            totals.spill += stage.spill_progress();
             Ok(())
         });
         debug_assert!(counted.is_ok(), "counting cannot fail");

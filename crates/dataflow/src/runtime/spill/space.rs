@@ -14,6 +14,7 @@ use futures::future::{MaybeDone, maybe_done};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinHandle;
+use weir_operators::lookup::DiskWork;
 use weir_state::spill::{Limits, SpillDisk};
 use weir_state::tenancy::Tenant;
 use weir_types::{Error, Result};
@@ -48,6 +49,8 @@ pub struct SpillSpace {
     own: Holdings,
     /// That job's share of its memory quotas.
     own_memory: AtomicU64,
+    /// The memory of the tables of that job's lookup joins.
+    own_tables: AtomicU64,
 }
 
 /// The totals of some keyed operators.
@@ -76,6 +79,7 @@ impl SpillSpace {
             all: Arc::default(),
             own: Holdings::default(),
             own_memory: u64::MAX.into(),
+            own_tables: AtomicU64::new(0),
         }
     }
 
@@ -90,12 +94,35 @@ impl SpillSpace {
             all: Arc::clone(&self.all),
             own: Holdings::default(),
             own_memory: u64::MAX.into(),
+            own_tables: AtomicU64::new(0),
         }
     }
 
     /// Makes the job spill to stay within `bytes`. A quarter is left for the state that arrives meanwhile.
     pub(crate) fn set_own_memory(&self, bytes: Option<u64>) {
         self.own_memory.store(bytes.map_or(u64::MAX, |bytes| bytes / 4 * 3), Relaxed);
+    }
+
+    /// Records that a lookup table of `from` bytes in memory now has `to` bytes.
+    pub(crate) fn change_table_memory(&self, from: u64, to: u64) {
+        self.own_tables.fetch_add(to.wrapping_sub(from), Relaxed);
+    }
+
+    /// Returns whether the job's lookup tables would exceed its share of memory after the same change.
+    pub(crate) fn tables_exceed_quota(&self, from: u64, to: u64) -> bool {
+        self.own_tables.load(Relaxed).saturating_sub(from) + to > self.own_memory.load(Relaxed)
+    }
+
+    /// Runs work on a lookup table, which delivers its result by itself.
+    pub(crate) fn start_for_table(&self, kind: DiskWork, work: Box<dyn FnOnce() + Send>) {
+        let work = move || {
+            work();
+            Ok(())
+        };
+        let _detached = match kind {
+            DiskWork::Read => self.start(work),
+            DiskWork::Write => self.start_merge(work),
+        };
     }
 
     fn holdings(&self) -> [&Holdings; 2] {

@@ -337,12 +337,14 @@ impl<'a> Builder<'a> {
             | OperatorSpec::TemporalFilter(_)
             | OperatorSpec::Join(_) => return Err(Error::internal("the operator unexpectedly has keyed state")),
             OperatorSpec::LookupJoin(spec) => {
+                let space = self.memory.lookup_space(&operator.name);
                 let context = LookupContext {
                     spec: spec.as_ref().clone(),
                     io: self.io.clone(),
                     store_address: self.plan.store_address.clone(),
                     name: format!("{}-{}-{}", self.plan.id.job, operator.id, self.plan.id.index),
                     warnings: warnings.clone(),
+                    space: Arc::clone(&space),
                 };
                 let output = Arc::clone(&operator.schema);
                 let rows = BatchLimits::default().rows;
@@ -350,7 +352,7 @@ impl<'a> Builder<'a> {
                     return Ok(Stage::Operator(Box::new(remote::operator(spec, output, client, rows)?)));
                 }
                 let changes = self.factory.lookup(context)?;
-                Stage::Operator(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, rows).await?))
+                Stage::Lookup(Box::new(LookupJoin::new(spec.as_ref().clone(), output, changes, space, rows).await?))
             }
             OperatorSpec::Call(spec) => {
                 Stage::Operator(call::build(&self.plan.graph, operator, spec, &self.functions, errors)?)
