@@ -1,6 +1,6 @@
 //! The traits that an operator in a chain implements.
 //!
-//! Operators are synchronous and never block. A chain passes batches from one operator to the next by function calls,
+//! Operators are synchronous, and block only to read their own spilled state. A chain passes batches from one operator to the next by function calls,
 //! and the task loop handles backpressure by waiting between calls. An operator that has a large amount of output, such
 //! as a window that fires, emits it in steps.
 
@@ -21,6 +21,7 @@ use crate::asynchronous::AsyncOperator;
 use crate::element::{Batch, Watermark};
 use crate::partial_keys::PartialKeys;
 use crate::portion::Portion;
+pub use crate::sorted::PagedRows;
 
 /// Receives an operator's output and forwards it to the next operators of the chain and to the exchanges.
 pub trait Collector {
@@ -436,6 +437,22 @@ pub trait Keyed: Operator {
     /// Returns the operator if it can work on large keys without having all of their rows.
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
         None
+    }
+
+    /// Returns the operator's rows if it loads those of large keys itself.
+    fn paged_rows(&mut self) -> Option<PagedRows<'_>> {
+        None
+    }
+
+    /// Returns whether the operator never needs all rows of a key at once, so that a key can be larger than memory. It can then be
+    /// evicted in the middle of a restore, and receives the other rows of a key after the key has been reloaded.
+    fn allows_unbounded_keys(&mut self) -> bool {
+        self.paged_rows().is_some()
+    }
+
+    /// Returns whether spilling can free memory. Without key columns, all state is one key, which must be able to stay on disk.
+    fn can_spill(&mut self) -> bool {
+        !self.key_columns(0).is_empty() || self.allows_unbounded_keys()
     }
 
     /// Prepares an operator without state for [`Keyed::remove_keys`].

@@ -125,6 +125,8 @@ pub struct LackingRows {
     pub items: Vec<Request<Item>>,
     /// The requests for whole keys.
     pub keys: Vec<Request<RemainingRows>>,
+    /// The hashes of the partial keys whose rows on disk are no longer needed. The other requests must be repeated afterwards.
+    pub discarded: Vec<u64>,
 }
 
 /// Collects the rows that an operator lacks for a batch.
@@ -133,19 +135,18 @@ pub struct Requests<'a> {
     stores: &'a [&'a ItemStore],
     hashes: &'a [u64],
     passed: Watermark,
-    items: Vec<Request<Item>>,
-    keys: Vec<Request<RemainingRows>>,
+    lacking: LackingRows,
 }
 
 impl<'a> Requests<'a> {
     /// Starts the requests for rows with these key hashes. See [`crate::operator::Collector::passed`] for `passed`.
     pub fn new(stores: &'a [&'a ItemStore], hashes: &'a [u64], passed: Watermark) -> Self {
-        Self { stores, hashes, passed, items: Vec::new(), keys: Vec::new() }
+        Self { stores, hashes, passed, lacking: LackingRows::default() }
     }
 
     /// Returns all requests.
     pub fn finish(self) -> LackingRows {
-        LackingRows { items: self.items, keys: self.keys }
+        self.lacking
     }
 
     /// Returns the key hash of each row of the batch.
@@ -162,16 +163,6 @@ impl<'a> Requests<'a> {
         self.stores[table].outline(hash)
     }
 
-    /// Returns whether the operator has all rows of an item of a partial key.
-    pub(crate) fn has_item(&self, table: usize, hash: u64, item: Item) -> bool {
-        !self.stores[table].may_lack(hash, item)
-    }
-
-    /// Returns whether a key is partial in `table`, and its eager rows have yet to be loaded.
-    pub(crate) fn lacks_eager_rows(&self, table: usize, hash: u64) -> bool {
-        self.stores[table].lacks_eager_rows(hash) == Some(true)
-    }
-
     /// Returns whether a key is partial in any table.
     pub(crate) fn is_partial(&self, hash: u64) -> bool {
         self.stores.iter().any(|store| store.outline(hash).is_some())
@@ -185,7 +176,7 @@ impl<'a> Requests<'a> {
             let Some(lacks_eager_rows) = store.lacks_eager_rows(hash) else { continue };
             rows.push(row);
             if lacks_eager_rows {
-                self.items.push(Request { row, table, hash, wanted: Item::EAGER });
+                self.lacking.items.push(Request { row, table, hash, wanted: Item::EAGER });
             }
         }
         rows
@@ -203,7 +194,7 @@ impl<'a> Requests<'a> {
         let hash = self.hashes[row];
         let may_lack = self.stores[table].may_lack(hash, item);
         if may_lack {
-            self.items.push(Request { row, table, hash, wanted: item });
+            self.lacking.items.push(Request { row, table, hash, wanted: item });
         }
         !may_lack
     }
@@ -223,8 +214,13 @@ impl<'a> Requests<'a> {
     /// Requests all rows that a key has in `table`, before the input from `row` on is processed.
     pub(crate) fn all_rows(&mut self, table: usize, row: usize, hash: u64) {
         if self.outline(table, hash).is_some() {
-            self.keys.push(Request { row, table, hash, wanted: RemainingRows });
+            self.lacking.keys.push(Request { row, table, hash, wanted: RemainingRows });
         }
+    }
+
+    /// Asks to drop the rows that a key has on disk, so that it is no longer partial.
+    pub(crate) fn discard_key(&mut self, hash: u64) {
+        self.lacking.discarded.push(hash);
     }
 
     /// Like [`Requests::all_rows`], for every table.

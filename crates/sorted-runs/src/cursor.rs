@@ -95,6 +95,10 @@ impl Cursor {
         Ok(rank)
     }
 
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.reader.read_bytes()
+    }
+
     fn search_key(&mut self, key: &[u8]) -> io::Result<()> {
         let Self { run, reader, position } = self;
         let previous = position.take();

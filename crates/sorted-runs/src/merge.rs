@@ -110,6 +110,11 @@ impl Merge {
         self.step()
     }
 
+    /// Returns the number of bytes that have been read from the files.
+    pub fn read_bytes(&self) -> u64 {
+        self.cursors.iter().map(Cursor::read_bytes).sum()
+    }
+
     fn build_heap(&mut self) {
         self.heap.extend(self.cursors.iter().enumerate().filter_map(|(run, cursor)| Candidate::of(run, cursor)));
         (0..self.heap.len() / 2).rev().for_each(|parent| self.sift_down(parent));

@@ -52,6 +52,11 @@ impl<'a> Extremes<'a> {
         Self { set, counted, ends: ends.filter(is_read).collect() }
     }
 
+    /// Returns whether no call reads the order of the values.
+    pub(super) fn is_empty(&self) -> bool {
+        self.ends.is_empty()
+    }
+
     /// Requests all values of a group from the row on that may retract its last known one.
     pub(super) fn request_exhausted(&self, changes: &[RowChange], values: &Values, requests: &mut Requests<'_>) {
         let hashes = requests.hashes();
@@ -79,7 +84,7 @@ impl<'a> Extremes<'a> {
     /// Returns the values within the bounds of the large groups, or `None` if no call reads an end. `counts` has the
     /// number of rows of each group.
     pub(super) fn eager_rows(&self, groups: &KeyTable, counts: &Pages<i64>, store: &ItemStore) -> Option<EagerRows> {
-        if self.ends.is_empty() {
+        if self.is_empty() {
             return None;
         }
         let mut bounds: HashMap<u64, Bounds> = HashMap::new();

@@ -609,6 +609,10 @@ impl Keyed for GroupAggregate {
         Some(self)
     }
 
+    fn allows_unbounded_keys(&mut self) -> bool {
+        self.needs_only_single_values()
+    }
+
     fn timing(&self) -> Timing {
         if self.closing.is_some() { Timing::EventTime } else { Timing::Never }
     }

@@ -1,10 +1,10 @@
 //! Lets an updating aggregate work on large spilled groups of which it has only some values.
 //!
 //! A row needs only its own value, and `MIN` and `MAX` also need the [extreme ones](super::extremes). The item tables of the value
-//! sets are followed by those of the [lists](super::partial_lists). A group is completed before it is removed, because its other
-//! values would otherwise stay on disk.
+//! sets are followed by those of the [lists](super::partial_lists). A group is completed or discarded before it is removed,
+//! because its other values would otherwise stay on disk.
 
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use weir_state::rows::RowTable;
 use weir_state::spill::{EagerRows, ItemStore, ItemTable};
 use weir_state::values::Values;
@@ -13,15 +13,15 @@ use weir_types::Result;
 use super::GroupAggregate;
 use super::changes::retracts;
 use super::extremes::{Extremes, RowChange};
-use crate::aggregate::accumulator::Accumulator;
+use crate::aggregate::accumulator::{Accumulator, Kind};
 use crate::aggregate::items::{keys_of, request_values, value_tables};
 use crate::element::Batch;
 use crate::operator::Progress;
 use crate::partial_keys::{PartialKeys, Requests};
 
 impl GroupAggregate {
-    /// Removes the expired groups, as [`GroupAggregate::expire_state_unless`] does. If some of them are partial, requests those
-    /// instead and returns false.
+    /// Removes the expired groups, as [`GroupAggregate::expire_state_unless`] does. If some of them are partial, asks to discard
+    /// or complete those instead and returns false.
     pub(crate) fn expire_complete_groups(
         &mut self,
         requests: &mut Requests<'_>,
@@ -33,9 +33,17 @@ impl GroupAggregate {
             return Ok(true);
         }
         let keys = &self.table.keys;
-        let expired = keys.held().filter(|slot| aging.expiry.is_expired(*slot, now_ms)).map(|slot| keys.hash(slot));
-        let partial: Vec<u64> = expired.filter(|hash| requests.is_partial(*hash)).collect();
-        partial.iter().for_each(|hash| requests.whole_key(0, *hash));
+        let is_expired = |slot: u32| aging.expiry.is_expired(slot, now_ms);
+        let expired = keys.held().filter(|slot| is_expired(*slot)).map(|slot| keys.hash(slot));
+        let partial: HashSet<u64> = expired.filter(|hash| requests.is_partial(*hash)).collect();
+        let slots: Vec<u32> = keys.held().filter(|slot| partial.contains(&keys.hash(*slot))).collect();
+        let columns: Vec<Values> = (0..self.plan.keys.len()).map(|column| keys.gather(column, &slots)).collect();
+        // The rows on disk may also belong to another group with the same hash.
+        let stays = |(row, slot): &(usize, u32)| !is_expired(*slot) || waits(keys.hash(*slot), &columns, *row);
+        let kept: HashSet<u64> = slots.into_iter().enumerate().filter(stays).map(|(_, slot)| keys.hash(slot)).collect();
+        for &hash in &partial {
+            if kept.contains(&hash) { requests.whole_key(0, hash) } else { requests.discard_key(hash) }
+        }
         while partial.is_empty() && self.expire_state_at(now_ms, &waits)? == Progress::More {}
         Ok(partial.is_empty())
     }
@@ -84,6 +92,13 @@ impl GroupAggregate {
             }
         }
         self.request_list_values(batch, requests)
+    }
+
+    /// Returns whether groups have sets of values, and no row or timer needs more than one value of each.
+    pub(super) fn needs_only_single_values(&self) -> bool {
+        let has_lists = self.plan.calls.iter().any(|call| matches!(call.kind, Kind::Rows(_)));
+        let has_extremes = (0..self.counted.len()).any(|set| !self.extremes(set).is_empty());
+        !self.plan.sets.is_empty() && !has_lists && !has_extremes && self.views.is_empty() && self.closing.is_none()
     }
 
     fn extremes(&self, set: usize) -> Extremes<'_> {

@@ -62,12 +62,9 @@ impl FrameBounds {
         self.end.is_none()
     }
 
-    /// Like [`FrameBounds::read`], but omits the rows that a [prefix](super::prefixes) can stand for. These are in all affected
-    /// frames. If frames also end at the last row, their results are assumed to be unchanged.
+    /// Like [`FrameBounds::read`] for frames that start at the first row, but omits the rows that a [prefix](super::prefixes) can
+    /// stand for. These are in all affected frames. If frames also end at the last row, their results are assumed to be unchanged.
     pub(super) fn read_after_prefix(self) -> Self {
-        if self.start.is_some() {
-            return self.read();
-        }
         Self { start: Some(self.end.map_or(0, |end| -end.abs())), end: None, rows: self.rows || self.end.is_none() }
     }
 

@@ -559,7 +559,7 @@ impl Operator for Ordered {
             emitting.extend((some > 0).then_some(key));
         }
         self.emit(&due, out)?;
-        self.sorted.renew_durably(&emitting);
+        self.sorted.renew_durably(&emitting, None)?;
         for (key, reached) in visited {
             if self.sorted.lists[key as usize].is_empty() {
                 continue;

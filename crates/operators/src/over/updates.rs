@@ -3,9 +3,8 @@
 //! The operator keeps all rows. A batch can change only the results of the rows near those that it inserted or removed
 //! ([`super::compared`]). Both the old and the new results are computed, so only those of user-defined functions
 //! are stored ([`super::user_results`]). The work proceeds a few rows at a time and waits for downstream capacity
-//! between steps.
+//! between steps. If frames have a start, the other rows of a spilled key stay on disk.
 
-mod pages;
 mod partial;
 mod prefixed;
 
@@ -20,7 +19,7 @@ use arrow::compute::{SortOptions, interleave, take};
 use arrow_schema::{ArrowError, SchemaRef};
 use weir_state::memory::Memory;
 use weir_state::schema::RESULTS;
-use weir_state::spill::EntryStores;
+use weir_state::spill::{EntryStores, OUTLINED_KEYS};
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{AggregateFunction, AggregateSpec, Output, OverSpec, Positional, RowChanges};
 use weir_types::key_range::KeyRange;
@@ -38,7 +37,7 @@ use super::user_results::UserResults;
 use crate::aggregate::summary::Summarizer;
 use crate::aggregate::user::UserAggregate;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole};
+use crate::operator::{Collector, Frozen, Keyed, Operator, PagedRows, Progress, RefreshRole};
 use crate::partial_keys::PartialKeys;
 use crate::portion::Room;
 use crate::sorted::{Changing, Input, Picked, RefreshedRows, RowPlan, Sorted};
@@ -473,6 +472,7 @@ fn failed(error: &ArrowError) -> Error {
 impl Operator for Updating {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
         match &mut self.user {
+            _ if state.table == OUTLINED_KEYS => self.sorted.restore_gaps(&state.rows).map(drop),
             Some(user) if state.table == RESULTS => user.restore(&state),
             _ => self.changing.restore(&mut self.sorted, &state),
         }
@@ -500,14 +500,14 @@ impl Operator for Updating {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         while self.expire_state()? == Progress::More {}
         if batch.is_refresh() {
-            let RefreshedRows { slots, keys } = self.sorted.refresh(&input, self.changing.identity_mut());
+            let RefreshedRows { slots, keys } = self.sorted.refresh(&input, self.changing.identity_mut())?;
             self.pending = self.has_expiring_consumer.then(|| {
                 let changes = Change::all(&self.sorted, [&Vec::from_iter(slots), &[]]);
                 Pending { changes, refreshed_keys: Some(keys), ..Pending::default() }
             });
             return self.resume(out);
         }
-        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| ())?;
+        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_| Ok(()))?;
         let changes = Change::all(&self.sorted, self.changing.came_and_gone());
         if let Some(user) = &mut self.user {
             changes.iter().filter(|change| !change.came).try_for_each(|change| user.forget_key(change.key))?;
@@ -530,7 +530,7 @@ impl Operator for Updating {
             return Ok(Progress::Done);
         }
         let mut touched: Vec<u32> = self.changing.touched().map(|(key, _)| *key).collect();
-        self.sorted.renew_durably(&touched);
+        self.sorted.renew_durably(&touched, self.changing.identity_mut())?;
         touched.retain(|key| self.sorted.lists[*key as usize].is_empty());
         self.forget_aggregates(&touched)?;
         self.changing.sweep(&mut self.sorted)?;
@@ -574,6 +574,11 @@ impl Keyed for Updating {
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
         if self.can_have_partial_keys() { Some(self) } else { None }
+    }
+
+    fn paged_rows(&mut self) -> Option<PagedRows<'_>> {
+        let rows = PagedRows { sorted: &mut self.sorted, identity: self.changing.identity_mut(), counts_values: false };
+        (!self.reach.begins_with_first() && self.user.is_none()).then_some(rows)
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

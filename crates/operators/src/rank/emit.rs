@@ -10,13 +10,15 @@ use hashbrown::{HashMap, HashSet};
 use weir_types::graph::Output;
 use weir_types::{Error, Result};
 
+use super::difference::OldResult;
 use super::ranks::Ranked;
-use super::{Pending, Places, Rank};
+use super::{Pending, Rank};
 use crate::element::BatchLimits;
 use crate::element::{Batch, RowOp};
 use crate::operator::Collector;
 use crate::portion::Room;
-use crate::sorted::{FRESH, Input, Picked, Sorted};
+use crate::sorted::cursor::Cursor;
+use crate::sorted::{Changing, FRESH, Input, Picked, Sorted};
 
 /// The queue of output rows.
 #[derive(Debug)]
@@ -124,7 +126,11 @@ fn origins(sorted: &Sorted, input: &Input, rows: &[u32], by_key: &HashMap<u64, u
 
 impl Rank {
     /// Returns the touched keys of a batch in the order in which their changes are emitted.
-    pub(super) fn in_emission_order(&mut self, input: &Input, mut touched: Vec<(u32, Places)>) -> Vec<(u32, Places)> {
+    pub(super) fn in_emission_order(
+        &mut self,
+        input: &Input,
+        mut touched: Vec<(u32, OldResult)>,
+    ) -> Vec<(u32, OldResult)> {
         let Some(last_rows) = &mut self.emitted.last_rows else { return touched };
         let Sorted { keys, lists, .. } = &self.sorted;
         last_rows.clear();
@@ -139,9 +145,9 @@ impl Rank {
     }
 
     /// Queues a delete for the batch's retractions of keys that had no result. Any other key gets its net change instead.
-    pub(super) fn delete_unknown_keys(&mut self, input: &Input, touched: &[(u32, Places)]) {
+    pub(super) fn delete_unknown_keys(&mut self, input: &Input, touched: &[(u32, OldResult)]) {
         let Some(changing) = self.changing.as_ref().filter(|changing| !changing.strays().is_empty()) else { return };
-        let known: HashSet<u32> = touched.iter().filter(|(_, (start, end))| start < end).map(|(key, _)| *key).collect();
+        let known: HashSet<u32> = touched.iter().filter(|(_, old)| !old.is_empty).map(|(key, _)| *key).collect();
         for &row in changing.strays() {
             if self
                 .sorted
@@ -162,7 +168,7 @@ impl Rank {
     pub(super) fn forward_unknown_retractions(&mut self, input: &Input) {
         for &row in self.changing.iter().flat_map(|changing| changing.strays()) {
             let key = self.sorted.keys.find(input.hashes[row as usize], &input.keys, row as usize);
-            if key.is_none_or(|key| self.sorted.lists[key as usize].is_empty()) {
+            if key.is_none_or(|key| self.sorted.row_count(key) == 0) {
                 self.emitted.push_input_row(RowOp::Delete, row);
             } else if self.update_before {
                 self.emitted.push_input_row(RowOp::UpdateBefore, row);
@@ -172,26 +178,27 @@ impl Rank {
 
     /// Emits one batch of the differences between the old and the new Top-N results.
     pub(super) fn emit(&mut self, pending: &mut Pending, out: &mut dyn Collector) -> Result<()> {
-        let mut after = Vec::new();
         while !self.emitted.is_full()
-            && let Some(&(key, (start, end))) = pending.touched.get(pending.next)
+            && let Some(&(key, old)) = pending.touched.get(pending.next)
         {
             pending.next += 1;
-            self.renew_result(&pending.input, key);
-            after.clear();
-            self.ranks_in_memory(key).list(&self.sorted, &pending.input, key, &mut after);
+            self.renew_result(&pending.input, key)?;
+            let identity = self.changing.as_mut().and_then(Changing::identity_mut);
+            let mut rows = Cursor::new(&mut self.sorted, identity, &pending.input, key);
+            self.difference.compare(&self.ranks, &mut rows, &old)?;
             if self.by_place {
-                self.update_places((start, end), &after);
+                self.update_places();
             } else {
-                self.exchange_rows(&pending.input, (start, end), &after);
+                self.exchange_rows(&pending.input);
             }
         }
         self.emitted.flush(&self.sorted, &pending.input, out)
     }
 
     /// Queues an insert, update or delete for each position whose row has changed.
-    fn update_places(&mut self, (start, end): Places, after: &[Ranked]) {
-        let before = &self.before[start..end];
+    fn update_places(&mut self) {
+        let before = &self.difference.before;
+        let after = &self.difference.after;
         for place in 0..before.len().max(after.len()) {
             match (before.get(place), after.get(place)) {
                 (Some(before), Some(after)) if self.are_same(before, after) => {
@@ -214,12 +221,12 @@ impl Rank {
 
     /// Queues deletes for the rows that left the result, then inserts for those that entered it. Both lists are sorted,
     /// so one merge pass finds them.
-    fn exchange_rows(&mut self, input: &Input, (start, end): Places, after: &[Ranked]) {
-        let mut old = start;
+    fn exchange_rows(&mut self, input: &Input) {
+        let mut old = 0;
         let mut new = 0;
         let mut come = Vec::new();
         loop {
-            match (self.before.get(old).filter(|_| old < end), after.get(new)) {
+            match (self.difference.before.get(old), self.difference.after.get(new)) {
                 (None, None) => break,
                 (Some(before), Some(after)) if self.are_same(before, after) => {
                     if before.rank != after.rank && self.emitted.rank_column {

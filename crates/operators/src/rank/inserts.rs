@@ -5,14 +5,16 @@ use std::mem;
 use weir_types::Result;
 
 use super::Rank;
+use super::difference::OldResult;
 use super::ranks::Ranks;
 use crate::element::Watermark;
-use crate::operator::Progress;
+use crate::operator::{Operator, Progress};
+use crate::sorted::cursor::{Cursor, Cut, Ties};
 use crate::sorted::list::Entry;
 use crate::sorted::{FRESH, Input, Sorted, keep};
 
 impl Rank {
-    /// Inserts the rows of a batch that may be in the result into the sorted lists, without copying them to state yet.
+    /// Inserts the rows of a batch that may be in the result into the sort order, without copying them to state yet.
     pub(super) fn take_inserts(&mut self, input: &Input, passed: Watermark) -> Result<()> {
         let rows = match &mut self.windows {
             Some(windows) => windows.in_time(input, passed),
@@ -26,84 +28,75 @@ impl Rank {
         for (&row, &key) in rows.iter().zip(&slots) {
             let entry = input.entry(row as usize, FRESH | row);
             if entry.lead <= self.worst[key as usize] {
-                self.take_insert(input, key, entry);
+                self.take_insert(input, key, entry)?;
             }
         }
-        if !self.ranks.are_places() {
-            self.trim(input);
+        self.record_changes(input)
+    }
+
+    fn take_insert(&mut self, input: &Input, key: u32, entry: Entry) -> Result<()> {
+        if let Some(windows) = self.windows.as_mut().filter(|_| self.sorted.row_count(key) == 0) {
+            windows.open(&self.sorted.keys, key);
+        }
+        let ranks = &self.ranks;
+        let mut rows = Cursor::new(&mut self.sorted, None, input, key);
+        let displaces = ranks.are_places() && rows.len() >= ranks.to;
+        if displaces && rows.last()?.is_some_and(|last| rows.compare(last, entry, Ties::Apart).is_lt()) {
+            return Ok(());
+        }
+        let old = self.touched.try_entry(key, || match self.windows {
+            Some(_) => Ok(OldResult::unknown()),
+            None => OldResult::of(ranks, &mut rows),
+        })?;
+        rows.insert(entry);
+        if displaces && let Some(last) = rows.pop()?.filter(|last| last.row < FRESH) {
+            self.gone.push(last.row);
+            self.difference.record(old, last, false);
+        }
+        if ranks.are_places() && rows.len() >= ranks.to {
+            self.worst[key as usize] = rows.last()?.map_or(u64::MAX, |last| last.lead);
         }
         Ok(())
     }
 
-    /// Returns the ranks of the result as they apply to the rows of a key that are in memory.
-    #[inline]
-    pub(super) fn ranks_in_memory(&self, key: u32) -> Ranks {
-        let partial = if self.partial_ranks.is_empty() { None } else { self.partial_ranks.get(&key) };
-        partial.copied().unwrap_or(self.ranks)
-    }
-
-    fn take_insert(&mut self, input: &Input, key: u32, entry: Entry) {
-        let places = self.ranks.are_places();
-        let spot = self.sorted.place(input, key, entry);
-        let list = &self.sorted.lists[key as usize];
-        let capacity = self.ranks_in_memory(key).capacity();
-        if places && list.len() as u64 >= capacity && list.is_end(spot) {
-            return;
-        }
-        if let Some(windows) = self.windows.as_mut().filter(|_| list.is_empty()) {
-            windows.open(&self.sorted.keys, key);
-        }
-        self.touch(input, key);
-        let list = &mut self.sorted.lists[key as usize];
-        list.insert(spot, entry);
-        if places && list.len() as u64 > capacity {
-            self.gone.extend(list.pop().map(|last| last.row).filter(|&row| row < FRESH));
-        }
-        if places && list.len() as u64 >= capacity {
-            self.worst[key as usize] = list.last().map_or(u64::MAX, |last| last.lead);
-        }
-    }
-
-    /// Removes the rows whose rank now exceeds the limit, for rank functions that allow ties.
-    fn trim(&mut self, input: &Input) {
-        for &(key, _) in self.touched.iter() {
-            let ranks = self.ranks_in_memory(key);
-            let within = ranks.within(&self.sorted, input, key);
-            let list = &mut self.sorted.lists[key as usize];
-            while list.len() > within {
-                self.gone.extend(list.pop().map(|last| last.row).filter(|&row| row < FRESH));
+    /// Removes the rows whose rank now exceeds the limit if ranks can have ties, and records the new rows that remain.
+    fn record_changes(&mut self, input: &Input) -> Result<()> {
+        for (key, old) in self.touched.iter_mut() {
+            let mut rows = Cursor::new(&mut self.sorted, None, input, *key);
+            if !self.ranks.are_places() {
+                self.worst[*key as usize] = trim(&self.ranks, &mut rows, |last| {
+                    if last.row < FRESH {
+                        self.gone.push(last.row);
+                        self.difference.record(old, last, false);
+                    }
+                })?;
             }
-            if ranks.are_taken(&self.sorted, input, key) {
-                let last = self.sorted.lists[key as usize].last();
-                self.worst[key as usize] = last.map_or(u64::MAX, |last| last.lead);
+            if self.windows.is_none() {
+                rows.fresh_rows().for_each(|entry| self.difference.record(old, entry, true));
             }
         }
+        Ok(())
+    }
+
+    /// Recomputes a key's entry in `worst`, and returns whether the key has rows beyond the limit.
+    pub(super) fn update_worst(&mut self, key: u32) -> Result<bool> {
+        let Some(worst) = self.worst.get_mut(key as usize) else { return Ok(false) };
+        let no_input = Input::default();
+        let mut rows = Cursor::new(&mut self.sorted, None, &no_input, key);
+        let end = self.ranks.end_of(&mut rows, self.ranks.to)?;
+        *worst = worst_lead(end);
+        Ok(rows.count_before(end)? < rows.len())
     }
 
     /// Removes the restored rows whose rank exceeds the limit. They exist if the snapshot's job had a higher limit.
     pub(super) fn trim_restored(&mut self, key: u32) -> Result<()> {
-        if self.ranks.within(&self.sorted, &Input::default(), key) == self.sorted.lists[key as usize].len() {
-            return Ok(());
-        }
         // Rows that have expired on disk have given their places to others.
-        while self.expire_rows()? == Progress::More {}
-        let within = self.ranks.within(&self.sorted, &Input::default(), key);
-        let Sorted { keys, rows, lists, .. } = &mut self.sorted;
-        let list = &mut lists[key as usize];
-        while list.len() > within
-            && let Some(last) = list.pop()
-        {
-            rows.remove(last.row, keys)?;
-        }
-        Ok(())
-    }
-
-    /// Recomputes a key's entry in `worst` from its stored rows.
-    pub(super) fn note_worst(&mut self, key: u32) {
-        let Some(worst) = self.worst.get_mut(key as usize) else { return };
-        let taken = self.ranks.are_taken(&self.sorted, &Input::default(), key);
-        let last = self.sorted.lists[key as usize].last().filter(|_| taken);
-        *worst = last.map_or(u64::MAX, |last| last.lead);
+        while self.expire_state()? == Progress::More {}
+        let mut excess = Vec::new();
+        let no_input = Input::default();
+        let mut rows = Cursor::new(&mut self.sorted, None, &no_input, key);
+        self.worst[key as usize] = trim(&self.ranks, &mut rows, |last| excess.push(last.row))?;
+        self.sorted.rows.remove_all(&excess, &self.sorted.keys)
     }
 
     /// Copies the batch's rows that are still in their lists to state, and deletes the rows that they displaced.
@@ -125,4 +118,18 @@ impl Rank {
         }
         gone.drain(..).try_for_each(|row| rows.remove(row, keys))
     }
+}
+
+/// Takes the rows whose rank exceeds the limit out of the order, and passes them to `remove`. Returns the key's entry in `worst`.
+fn trim(ranks: &Ranks, rows: &mut Cursor<'_>, mut remove: impl FnMut(Entry)) -> Result<u64> {
+    let end = ranks.end_of(rows, ranks.to)?;
+    for _ in rows.count_before(end)?..rows.len() {
+        rows.pop()?.into_iter().for_each(&mut remove);
+    }
+    Ok(worst_lead(end))
+}
+
+/// Returns the sort prefix beyond which a row cannot be before the end of a result.
+fn worst_lead(end: Cut) -> u64 {
+    if let Cut::At { entry, .. } = end { entry.lead } else { u64::MAX }
 }

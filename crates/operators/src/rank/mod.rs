@@ -10,29 +10,25 @@
 //!   unknown keys. The state of such a key has expired, or was started later than the state downstream.
 //!   An operator that passes all rows, such as the one that stores the results of functions, does the same.
 //! - If the result has one row per key and the input is append-only, [`deduplicate::Deduplicate`] is used instead.
+//! - Rows are read through a [`Cursor`], so a key can be larger than memory.
 //! - In batch mode, [`at_end::FinalRows`] holds rows until the input ends.
 
 mod at_end;
 mod deduplicate;
-mod dense_tails;
+mod difference;
 mod emit;
-mod expiring_count;
-mod heads;
 mod inserts;
-mod leading;
-mod partial;
 mod ranks;
 mod refreshes;
 mod renewal;
-mod tails;
 mod windows;
 
 use std::collections::BTreeMap;
 
 use arrow_schema::{DataType, SchemaRef};
-use hashbrown::HashMap;
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
+use weir_state::spill::OUTLINED_KEYS;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{InputRules, RankSpec, RowChanges};
 use weir_types::key_range::KeyRange;
@@ -41,23 +37,21 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
-use crate::partial_keys::PartialKeys;
-use crate::sorted::{Changing, Input, ROWS, RowPlan, Sorted, Touched};
+use crate::sorted::cursor::Cursor;
+use crate::sorted::{Changing, Input, PagedRows, ROWS, RowPlan, Sorted, Touched};
 use crate::ttl::StateTtl;
 use at_end::FinalRows;
 pub use deduplicate::Deduplicate;
+use difference::{Difference, OldResult};
 use emit::Emitted;
-use ranks::{Ranked, Ranks};
+use ranks::Ranks;
 use windows::Windows;
-
-/// A half-open range of indices into `Rank::before`.
-type Places = (usize, usize);
 
 /// A batch whose changes are being emitted. They are emitted in steps, so that many rank changes cannot exhaust memory.
 #[derive(Debug)]
 struct Pending {
     input: Input,
-    touched: Vec<(u32, Places)>,
+    touched: Vec<(u32, OldResult)>,
     /// The first key in `touched` whose result has not been compared with its previous one.
     next: usize,
     /// Whether the batch consists of refreshes, which add and remove no rows.
@@ -65,7 +59,7 @@ struct Pending {
 }
 
 impl Pending {
-    fn new(input: Input, touched: Vec<(u32, Places)>) -> Self {
+    fn new(input: Input, touched: Vec<(u32, OldResult)>) -> Self {
         Self { input, touched, next: 0, is_refresh: false }
     }
 }
@@ -89,23 +83,18 @@ pub struct Rank {
     range: KeyRange,
     sorted: Sorted,
     /// Present if the input has updates or deletes.
-    changing: Option<Changing<Places>>,
+    changing: Option<Changing<OldResult>>,
     /// For each key slot, the sort prefix beyond which a row cannot enter the result. `u64::MAX` until the result is
     /// full.
     worst: Vec<u64>,
-    /// For each partial key of this batch, the ranks as they apply to its rows in memory.
-    partial_ranks: HashMap<u32, Ranks>,
     windows: Option<Windows>,
-    /// The keys that this batch touched, with the ranges of their rows in `before`.
-    touched: Touched<Places>,
-    /// The rows that were in the result before this batch.
-    before: Vec<Ranked>,
+    /// The keys that this batch touched, if the input is append-only.
+    touched: Touched<OldResult>,
+    difference: Difference,
     /// The rows that this batch displaced. They stay readable until its output has been emitted.
     gone: Vec<u32>,
     emitted: Emitted,
     pending: Option<Pending>,
-    /// Whether some keys are partial, whose known rows must not expire between a request and its batch.
-    is_expiry_paused: bool,
     /// See [`RefreshRole::has_expiring_consumer`].
     has_expiring_consumer: bool,
 }
@@ -177,36 +166,14 @@ impl Rank {
             sorted,
             changing,
             worst: Vec::new(),
-            partial_ranks: HashMap::new(),
             windows,
             touched: Touched::default(),
-            before: Vec::new(),
+            difference: Difference::default(),
             gone: Vec::new(),
             emitted: Emitted::new(output, spec.rank_column),
             pending: None,
-            is_expiry_paused: false,
             has_expiring_consumer: false,
         })
-    }
-
-    /// Removes a bounded number of expired rows.
-    fn expire_rows(&mut self) -> Result<Progress> {
-        let changing = &mut self.changing;
-        let keys = self.sorted.expire(|row| {
-            if let Some(changing) = changing.as_mut() {
-                changing.forget(row);
-            }
-        })?;
-        let Some(keys) = keys else { return Ok(Progress::Done) };
-        keys.into_iter().for_each(|key| self.note_worst(key));
-        Ok(Progress::More)
-    }
-
-    /// Records a key's current result before its first change in this batch.
-    fn touch(&mut self, input: &Input, key: u32) {
-        let ranks = self.ranks_in_memory(key);
-        let Self { touched, before, sorted, windows, .. } = self;
-        touched.entry(key, || if windows.is_some() { (0, 0) } else { ranks.add(sorted, input, key, before) });
     }
 }
 
@@ -220,11 +187,17 @@ fn only_inserts(batch: &Batch) -> Result<()> {
 
 impl Operator for Rank {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
+        if state.table == OUTLINED_KEYS {
+            for key in self.sorted.restore_gaps(&state.rows)? {
+                self.windows.iter_mut().for_each(|windows| windows.open(&self.sorted.keys, key));
+            }
+            return Ok(());
+        }
         match &mut self.changing {
             Some(changing) => changing.restore(&mut self.sorted, &state),
             None => self.sorted.restore(&state, |sorted, _, slot, _| {
                 let key = sorted.rows.owner(slot);
-                if let Some(windows) = self.windows.as_mut().filter(|_| sorted.lists[key as usize].len() == 1) {
+                if let Some(windows) = self.windows.as_mut().filter(|_| sorted.row_count(key) == 1) {
                     windows.open(&sorted.keys, key);
                 }
             }),
@@ -237,9 +210,10 @@ impl Operator for Rank {
             return Ok(());
         }
         self.worst.resize(self.sorted.keys.slots(), u64::MAX);
-        for &key in &keys {
-            self.trim_restored(key)?;
-            self.note_worst(key);
+        for key in keys {
+            if self.update_worst(key)? {
+                self.trim_restored(key)?;
+            }
         }
         if let Some(windows) = &mut self.windows {
             windows.fired_until = horizon;
@@ -249,7 +223,12 @@ impl Operator for Rank {
 
     /// Removes expired rows without emitting retractions, as in Flink.
     fn expire_state(&mut self) -> Result<Progress> {
-        if self.is_expiry_paused { Ok(Progress::Done) } else { self.expire_rows() }
+        let forget = |row| self.changing.iter_mut().for_each(|changing| changing.forget(row));
+        let Some(keys) = self.sorted.expire(forget)? else { return Ok(Progress::Done) };
+        for key in keys {
+            self.update_worst(key)?;
+        }
+        Ok(Progress::More)
     }
 
     fn process(&mut self, batch: Batch, out: &mut dyn Collector) -> Result<()> {
@@ -264,15 +243,15 @@ impl Operator for Rank {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
         while self.expire_state()? == Progress::More {}
         if batch.is_refresh() {
-            self.refresh(&input);
+            self.refresh(&input)?;
             self.pending = Some(Pending { is_refresh: true, ..Pending::new(input, Vec::new()) });
             return self.resume(out);
         }
-        self.before.clear();
+        self.difference.clear();
         if self.emits_all
             && let Some(changing) = &mut self.changing
         {
-            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_, _| (0, 0))?;
+            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_| Ok(OldResult::unknown()))?;
             for &row in changing.strays() {
                 self.emitted.push_input_row(RowOp::Delete, row);
             }
@@ -281,12 +260,14 @@ impl Operator for Rank {
             return self.resume(out);
         }
         if let Some(changing) = &mut self.changing {
-            let ranks = self.ranks;
-            let places = &mut self.before;
-            let before =
-                |sorted: &Sorted, key| self.partial_ranks.get(&key).unwrap_or(&ranks).add(sorted, &input, key, places);
-            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), before)?;
-            let touched: Vec<(u32, Places)> = changing.touched().copied().collect();
+            let old_result = |mut rows: Cursor<'_>| OldResult::of(&self.ranks, &mut rows);
+            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), old_result)?;
+            changing.for_each_change(&self.sorted, |old, entry, is_added| {
+                if self.sorted.precedes(&input, entry, old.bounds.end) {
+                    self.difference.record(old, entry, is_added);
+                }
+            });
+            let touched: Vec<(u32, OldResult)> = changing.touched().copied().collect();
             if self.is_newest {
                 self.delete_unknown_keys(&input, &touched);
             }
@@ -380,12 +361,9 @@ impl Keyed for Rank {
         self.windows.is_none() && !self.emits_all
     }
 
-    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        let is_supported = match self.changing {
-            Some(_) => self.windows.is_none(),
-            None => !self.emits_all,
-        };
-        if is_supported { Some(self) } else { None }
+    fn paged_rows(&mut self) -> Option<PagedRows<'_>> {
+        let identity = self.changing.as_mut().and_then(Changing::identity_mut);
+        Some(PagedRows { sorted: &mut self.sorted, identity, counts_values: self.ranks.are_dense() })
     }
 
     fn timing(&self) -> Timing {
@@ -407,12 +385,11 @@ impl Keyed for Rank {
     }
 
     fn remove_keys(&mut self, slots: &[u32]) -> Result<()> {
+        let no_input = Input::default();
         for &key in slots {
-            if let Some(changing) = &mut self.changing {
-                self.sorted.lists[key as usize].iter().for_each(|entry| changing.forget(entry.row));
-            }
-            self.sorted.remove_key(key)?;
-            self.note_worst(key);
+            let identity = self.changing.as_mut().and_then(Changing::identity_mut);
+            Cursor::new(&mut self.sorted, identity, &no_input, key).remove_key()?;
+            self.update_worst(key)?;
         }
         Ok(())
     }

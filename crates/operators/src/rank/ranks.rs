@@ -1,17 +1,36 @@
 //! Determines which rows of a key are in the Top-N result, and computes their ranks.
 
-use std::cmp::Ordering;
-
+use weir_types::Result;
 use weir_types::graph::{RankFunction, RankSpec};
 
+use crate::sorted::cursor::{Cursor, Cut, Side, Ties, ValueCount};
 use crate::sorted::list::Entry;
-use crate::sorted::{Input, Sorted};
 
-/// A row with its rank.
+/// A row with its rank, which is zero if the output has no ranks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ranked {
     pub(super) entry: Entry,
     pub(super) rank: u64,
+}
+
+impl Ranked {
+    pub(super) fn without_rank(entry: Entry) -> Self {
+        Self { entry, rank: 0 }
+    }
+}
+
+/// The cuts between which the result of a key lies.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) start: Cut,
+    pub(super) end: Cut,
+}
+
+impl Bounds {
+    #[inline]
+    pub(super) fn contains(&self, rows: &Cursor<'_>, entry: Entry) -> bool {
+        rows.precedes(entry, self.end) && !rows.precedes(entry, self.start)
+    }
 }
 
 /// The rank function and the range of ranks in the result, `from..=to`. Ranks start at 1.
@@ -20,21 +39,18 @@ pub(super) struct Ranks {
     pub(super) function: RankFunction,
     pub(super) from: u64,
     pub(super) to: u64,
-    /// The number of ranks that the key's rows on disk take before its rows in memory.
-    pub(super) skipped: u64,
-    /// The rank of the first row in memory. It is at most `skipped` if that row ties with rows on disk.
-    pub(super) first: u64,
+    /// Whether the output has the ranks.
+    pub(super) are_emitted: bool,
 }
 
 impl Ranks {
-    /// Describes the ranks of keys whose rows are all in memory.
     pub(super) fn new(spec: &RankSpec) -> Self {
-        Self { function: spec.function, from: spec.from, to: spec.to.unwrap_or(u64::MAX), skipped: 0, first: 1 }
-    }
-
-    /// Returns the number of ranks up to `to` that are left for the rows in memory.
-    pub(super) fn capacity(&self) -> u64 {
-        self.to.saturating_sub(self.skipped)
+        Self {
+            function: spec.function,
+            from: spec.from,
+            to: spec.to.unwrap_or(u64::MAX),
+            are_emitted: spec.rank_column,
+        }
     }
 
     /// Returns whether every row has a distinct rank (`ROW_NUMBER`).
@@ -42,65 +58,85 @@ impl Ranks {
         self.function == RankFunction::RowNumber
     }
 
-    /// Appends a key's result rows to `into`, and returns the range that they occupy.
-    pub(super) fn add(&self, sorted: &Sorted, input: &Input, key: u32, into: &mut Vec<Ranked>) -> (usize, usize) {
-        let start = into.len();
-        self.list(sorted, input, key, into);
-        (start, into.len())
+    pub(super) fn are_dense(&self) -> bool {
+        self.function == RankFunction::DenseRank
     }
 
-    /// Appends a key's result rows to `into`.
-    pub(super) fn list(&self, sorted: &Sorted, input: &Input, key: u32, into: &mut Vec<Ranked>) {
-        let list = &sorted.lists[key as usize];
-        if self.are_places() {
-            let from = self.from.max(self.first);
-            let first = usize::try_from(from - self.first).unwrap_or(usize::MAX);
-            if first < list.len() {
-                let ranked = (from..=self.to).zip(list.iter_from(list.spot(first)));
-                into.extend(ranked.map(|(rank, entry)| Ranked { entry, rank }));
-            }
-            return;
-        }
-        let ranked = self.ranked(sorted, input, list.iter()).take_while(|ranked| ranked.rank <= self.to);
-        into.extend(ranked.skip_while(|ranked| ranked.rank < self.from));
+    pub(super) fn ties(&self) -> Ties {
+        if self.are_places() { Ties::Apart } else { Ties::Together }
     }
 
-    /// Returns the number of a key's rows whose rank is at most `to`.
-    pub(super) fn within(&self, sorted: &Sorted, input: &Input, key: u32) -> usize {
-        let list = &sorted.lists[key as usize];
-        if self.are_places() {
-            return list.len().min(usize::try_from(self.capacity()).unwrap_or(usize::MAX));
-        }
-        self.ranked(sorted, input, list.iter()).take_while(|ranked| ranked.rank <= self.to).count()
+    /// Returns the cut on one side of the rows that have the same rank as `entry`.
+    pub(super) fn cut(&self, entry: Entry, side: Side) -> Cut {
+        Cut::At { entry, side, ties: self.ties() }
     }
 
-    /// Returns whether a row that sorts after all rows of the key would have a rank above `to`.
-    pub(super) fn are_taken(&self, sorted: &Sorted, input: &Input, key: u32) -> bool {
-        let list = &sorted.lists[key as usize];
-        match self.function {
-            RankFunction::RowNumber | RankFunction::Rank => list.len() as u64 >= self.capacity(),
-            RankFunction::DenseRank => {
-                list.len() as u64 >= self.capacity()
-                    && self.ranked(sorted, input, list.iter()).last().is_some_and(|last| last.rank >= self.to)
-            }
-        }
+    /// Returns the cut after the rows whose rank is at most `rank`, or the end if a further row could have such a rank.
+    #[inline]
+    pub(super) fn end_of(&self, rows: &mut Cursor<'_>, rank: u64) -> Result<Cut> {
+        let last = match rank {
+            0 => return Ok(Cut::Start),
+            _ if rows.len() < rank => None,
+            _ if self.are_dense() => rows.count_values(&mut ValueCount::default(), Cut::End, rank)?,
+            _ => rows.row_at(rank - 1)?,
+        };
+        Ok(last.map_or(Cut::End, |last| self.cut(last, Side::After)))
     }
 
-    /// Assigns ranks to sorted entries.
-    pub(super) fn ranked(
+    #[inline]
+    pub(super) fn bounds(&self, rows: &mut Cursor<'_>) -> Result<Bounds> {
+        Ok(Bounds { start: self.end_of(rows, self.from.saturating_sub(1))?, end: self.end_of(rows, self.to)? })
+    }
+
+    /// Returns the result of a key.
+    pub(super) fn result(&self, rows: &mut Cursor<'_>) -> Result<Vec<Ranked>> {
+        let Bounds { start, end } = self.bounds(rows)?;
+        let mut result: Vec<Ranked> = rows.rows_between(start, end)?.map(Ranked::without_rank).collect();
+        self.assign(rows, &mut result, Cut::Start, |_, _| 0).map(|()| result)
+    }
+
+    /// Computes the ranks of some sorted rows, if the output has them. From `complete_from` on, the list omits no row.
+    /// `shift_before` returns the number by which the current rank at a cut exceeds the wanted one.
+    pub(super) fn assign(
         &self,
-        sorted: &Sorted,
-        input: &Input,
-        entries: impl Iterator<Item = Entry>,
-    ) -> impl Iterator<Item = Ranked> {
-        let mut last = None;
-        let mut rank = self.first;
-        (self.skipped + 1..).zip(entries).map(move |(place, entry)| {
-            if last.is_some_and(|last| self.are_places() || sorted.compare(input, last, entry) != Ordering::Equal) {
-                rank = if self.function == RankFunction::DenseRank { rank + 1 } else { place };
-            }
-            last = Some(entry);
-            Ranked { entry, rank }
-        })
+        rows: &mut Cursor<'_>,
+        list: &mut [Ranked],
+        complete_from: Cut,
+        shift_before: impl Fn(&Cursor<'_>, Cut) -> i64,
+    ) -> Result<()> {
+        if !self.are_emitted {
+            return Ok(());
+        }
+        let mut count = ValueCount::default();
+        // The first row of the previous rank, and its index.
+        let mut previous: Option<(Ranked, usize)> = None;
+        let mut is_complete = false;
+        for (index, row) in list.iter_mut().enumerate() {
+            row.rank = match previous {
+                Some((first, _))
+                    if !self.are_places() && rows.compare(first.entry, row.entry, Ties::Together).is_eq() =>
+                {
+                    row.rank = first.rank;
+                    continue;
+                }
+                Some((first, _)) if is_complete && self.are_dense() => first.rank + 1,
+                Some((first, first_index)) if is_complete => first.rank + (index - first_index) as u64,
+                _ => {
+                    is_complete = !rows.precedes(row.entry, complete_from);
+                    let cut = self.cut(row.entry, Side::Before);
+                    (self.ranks_before(rows, cut, &mut count)? + 1).saturating_add_signed(-shift_before(rows, cut))
+                }
+            };
+            previous = Some((*row, index));
+        }
+        Ok(())
+    }
+
+    fn ranks_before(&self, rows: &mut Cursor<'_>, cut: Cut, count: &mut ValueCount) -> Result<u64> {
+        if self.are_dense() {
+            rows.count_values(count, cut, u64::MAX).map(|_| count.values)
+        } else {
+            rows.count_before(cut)
+        }
     }
 }

@@ -4,10 +4,12 @@
 //! later changes would overwrite or retract the wrong rows. Each write to a key therefore restarts the TTL of all rows up to the
 //! limit, which then expire together and last.
 
+use weir_types::Result;
 use weir_types::graph::{RankSpec, RowChanges};
 
 use super::Rank;
-use crate::sorted::{FRESH, Input};
+use crate::sorted::cursor::Cursor;
+use crate::sorted::{Changing, Input};
 
 /// Returns whether the removal of one row can change what the operator should have emitted for another.
 pub(super) fn has_dependent_ranks(spec: &RankSpec) -> bool {
@@ -17,24 +19,13 @@ pub(super) fn has_dependent_ranks(spec: &RankSpec) -> bool {
 }
 
 impl Rank {
-    /// Returns the time before which rows must be renewed if they expire then.
-    pub(super) fn renewal_ms(&self) -> Option<i64> {
-        self.sorted.rows.new_rows_expire_at_ms().filter(|_| self.renews_results)
-    }
-
-    /// Returns whether a write to a key of an append-only input would renew its rows, including those on disk.
-    pub(super) fn is_renewal_due(&self, key: u32) -> bool {
-        let first = self.sorted.lists[key as usize].iter().next();
-        self.renewal_ms().is_some_and(|renewal_ms| first.is_none_or(|first| self.expires_ms(first) < renewal_ms))
-    }
-
-    pub(super) fn renew_result(&mut self, input: &Input, key: u32) {
-        let Some(renewal_ms) = self.renewal_ms() else { return };
-        let within = self.ranks_in_memory(key).within(&self.sorted, input, key);
-        for entry in self.sorted.lists[key as usize].iter().take(within) {
-            if entry.row < FRESH && self.sorted.rows.expires_at_ms(entry.row) < Some(renewal_ms) {
-                self.sorted.rows.mark(entry.row);
-            }
-        }
+    pub(super) fn renew_result(&mut self, input: &Input, key: u32) -> Result<()> {
+        let Some(renewal_ms) = self.sorted.rows.new_rows_expire_at_ms().filter(|_| self.renews_results) else {
+            return Ok(());
+        };
+        let identity = self.changing.as_mut().and_then(Changing::identity_mut);
+        let mut rows = Cursor::new(&mut self.sorted, identity, input, key);
+        let end = self.ranks.end_of(&mut rows, self.ranks.to)?;
+        rows.renew(end, renewal_ms)
     }
 }

@@ -11,8 +11,9 @@ use weir_types::{Error, Result};
 
 use super::Rank;
 use crate::element::{RowOp, Watermark};
-use crate::operator::{Collector, Progress, RowTimes};
-use crate::sorted::{Input, RowPlan};
+use crate::operator::{Collector, Keyed, Progress, RowTimes};
+use crate::sorted::cursor::Cursor;
+use crate::sorted::{Changing, Input, RowPlan};
 
 /// The windows that have rows, and whether they have fired.
 #[derive(Debug)]
@@ -76,7 +77,7 @@ impl Windows {
     }
 
     /// Returns the last instant of a key's window.
-    pub(super) fn timer_of(&self, keys: &KeyTable, key: u32) -> Option<i64> {
+    fn timer_of(&self, keys: &KeyTable, key: u32) -> Option<i64> {
         let KeyValue::Word(end) = keys.key(self.key, key) else { return None };
         Some(self.last_instant(end))
     }
@@ -96,13 +97,12 @@ impl Rank {
         }
         windows.fired_until.advance(watermark.0);
         let nothing = Input::default();
-        let mut ranked = Vec::new();
         while !self.emitted.is_full()
             && let Some(key) = windows.fired.pop_front()
         {
-            ranked.clear();
-            self.ranks.list(&self.sorted, &nothing, key, &mut ranked);
-            ranked.iter().for_each(|row| self.emitted.push(RowOp::Insert, row));
+            let identity = self.changing.as_mut().and_then(Changing::identity_mut);
+            let result = self.ranks.result(&mut Cursor::new(&mut self.sorted, identity, &nothing, key))?;
+            result.iter().for_each(|row| self.emitted.push(RowOp::Insert, row));
             windows.emitting.push(key);
         }
         out.set_times(RowTimes::Column(self.sorted.plan.keys[windows.key]));
@@ -111,14 +111,7 @@ impl Rank {
             return Ok(Progress::More);
         }
         let progress = if windows.fired.is_empty() { Progress::Done } else { Progress::More };
-        for key in std::mem::take(&mut windows.emitting) {
-            let list = std::mem::take(&mut self.sorted.lists[key as usize]);
-            for entry in list.iter() {
-                self.sorted.rows.remove(entry.row, &self.sorted.keys)?;
-            }
-            self.worst[key as usize] = u64::MAX;
-            self.sorted.forget(key)?;
-        }
-        Ok(progress)
+        let emitted_keys = std::mem::take(&mut windows.emitting);
+        self.remove_keys(&emitted_keys).map(|()| progress)
     }
 }

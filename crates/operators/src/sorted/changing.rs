@@ -7,7 +7,9 @@ use weir_state::RestoredRows;
 use weir_types::graph::RowChanges;
 use weir_types::{Error, Result};
 
+use super::cursor::Cursor;
 use super::identity::Identity;
+use super::list::Entry;
 use super::{FRESH, Input, Sorted, Touched, keep_numbered};
 use crate::element::RowOp;
 
@@ -68,12 +70,6 @@ impl<T> Changing<T> {
         self.upserts
     }
 
-    /// Returns whether a retraction always has the sort values of the row that it removes.
-    pub(crate) fn retracts_sort_values(&self, sorted: &Sorted) -> bool {
-        let stable_columns = self.identity.as_ref().and_then(Identity::stable_columns);
-        stable_columns.is_none_or(|stable| sorted.plan.order.values().all(|sort| stable.contains(&sort)))
-    }
-
     /// Applies the changes of a batch in order. A retraction of a missing row is ignored, as in Flink. Calls `before`
     /// for each key before its first change.
     pub(crate) fn apply(
@@ -81,7 +77,7 @@ impl<T> Changing<T> {
         sorted: &mut Sorted,
         input: &Input,
         ops: Option<&[u8]>,
-        mut before: impl FnMut(&Sorted, u32) -> T,
+        mut before: impl FnMut(Cursor<'_>) -> Result<T>,
     ) -> Result<()> {
         let adds = |row: usize| match ops {
             None => true,
@@ -99,6 +95,11 @@ impl<T> Changing<T> {
         let mut keys = keys.into_iter();
         let key_of = |row| if adds(row) { keys.next() } else { sorted.keys.find(input.hashes[row], &input.keys, row) };
         let keys: Vec<Option<u32>> = (0..input.rows).map(key_of).collect();
+        if let Some(identity) = &mut self.identity {
+            let may_remove = |(_, row): &(u32, usize)| self.upserts || !adds(*row);
+            let changes = keys.iter().zip(0..).filter_map(|(key, row)| Some(((*key)?, row)));
+            sorted.load_identified(input, identity, changes.filter(may_remove))?;
+        }
         // The row that the previous change has retracted as the first half of an update.
         let mut retracted = None;
         let has_ttl = sorted.rows.lifetime_ms().is_some();
@@ -117,13 +118,13 @@ impl<T> Changing<T> {
             };
             let was_there = (!adds || self.upserts) && self.take_out(sorted, input, (key, row), &mut before)?;
             sorted.expiry_counts.unmatched_changes += u64::from(has_ttl && !adds && !was_there);
-            if !adds && !was_there && sorted.lists[key as usize].is_empty() {
+            if !adds && !was_there && sorted.row_count(key) == 0 {
                 self.strays.push(row as u32);
             }
             let removed = self.gone.last().copied().filter(|_| was_there);
             retracted = removed.filter(|_| op == RowOp::UpdateBefore as u8);
             if adds {
-                self.touched.entry(key, || before(sorted, key));
+                self.touched.try_entry(key, || before(Cursor::new(sorted, self.identity.as_mut(), input, key)))?;
                 let ties = |old: &u32| {
                     let new = input.entry(row, FRESH | row as u32);
                     sorted.rows.owner(*old) == key && sorted.compare(input, sorted.entry(*old), new).is_eq()
@@ -155,11 +156,11 @@ impl<T> Changing<T> {
         sorted: &mut Sorted,
         input: &Input,
         (key, row): (u32, usize),
-        before: &mut impl FnMut(&Sorted, u32) -> T,
+        before: &mut impl FnMut(Cursor<'_>) -> Result<T>,
     ) -> Result<bool> {
         let Some(identity) = &mut self.identity else { return Ok(false) };
         let Some(kept) = identity.take(&sorted.rows, &input.values, key, row) else { return Ok(false) };
-        self.touched.entry(key, || before(sorted, key));
+        self.touched.try_entry(key, || before(Cursor::new(sorted, Some(identity), input, key)))?;
         let spot = sorted.spot(input, kept)?;
         sorted.lists[key as usize].remove(spot);
         self.gone.push(kept);
@@ -181,6 +182,17 @@ impl<T> Changing<T> {
         [&self.came, &self.gone]
     }
 
+    /// Calls `show` for each row that the batch inserted or removed, with the value of its key and whether it was inserted.
+    pub(crate) fn for_each_change(&mut self, sorted: &Sorted, mut show: impl FnMut(&mut T, Entry, bool)) {
+        for (slots, is_inserted) in [(&self.came, true), (&self.gone, false)] {
+            for &slot in slots {
+                if let Some(value) = self.touched.value_mut(sorted.rows.owner(slot)) {
+                    show(value, sorted.entry(slot), is_inserted);
+                }
+            }
+        }
+    }
+
     /// Returns the batch's retractions whose key had no rows.
     pub(crate) fn strays(&self) -> &[u32] {
         &self.strays
@@ -190,7 +202,7 @@ impl<T> Changing<T> {
     pub(crate) fn sweep(&mut self, sorted: &mut Sorted) -> Result<()> {
         sorted.rows.remove_all(&mem::take(&mut self.gone), &sorted.keys)?;
         for (key, _) in self.touched.iter() {
-            if sorted.lists[*key as usize].is_empty() {
+            if sorted.row_count(*key) == 0 {
                 sorted.forget(*key)?;
             }
         }

@@ -132,11 +132,6 @@ impl List {
         Spot { run: self.rest.len(), at: self.run(self.rest.len()).len() }
     }
 
-    /// Returns whether `spot` is the position after the last entry.
-    pub(crate) fn is_end(&self, spot: Spot) -> bool {
-        spot == self.end()
-    }
-
     pub(crate) fn insert(&mut self, spot: Spot, entry: Entry) {
         self.len += 1;
         let run = self.run_mut(spot.run);
@@ -249,7 +244,7 @@ mod tests {
                 let spot = list.find(|entry| entry.lead <= lead);
                 let at = model.partition_point(|entry: &Entry| entry.lead <= lead);
                 prop_assert_eq!(list.rank(spot), at);
-                prop_assert_eq!(list.is_end(spot), at == model.len());
+                prop_assert_eq!(spot == list.end(), at == model.len());
                 prop_assert_eq!(list.get(list.spot(at)), model.get(at).copied());
                 if what < 60 && at > 0 {
                     prop_assert_eq!(list.remove(list.spot(at - 1)), model.remove(at - 1));

@@ -1,7 +1,5 @@
 //! Determines the spilled items in which the rows that changes refer to are stored.
 
-use weir_state::keys::KeyValue;
-use weir_state::rows::PackedRow;
 use weir_state::spill::{Item, ItemTable};
 use weir_state::values::Values;
 use weir_types::Result;
@@ -21,11 +19,6 @@ impl<'a> RowLookup<'a> {
     pub(crate) fn new(plan: &'a RowPlan, identity: &Identity) -> Self {
         let columns = identity.stable_columns().map_or_else(|| (0..plan.values.len()).collect(), <[usize]>::to_vec);
         Self { plan, columns }
-    }
-
-    /// Uses the sort columns, so that an item has the rows that tie with each other.
-    pub(crate) fn by_order(plan: &'a RowPlan) -> Self {
-        Self { plan, columns: plan.order.values().collect() }
     }
 
     /// Describes the state table `name`, in which the keys and the sequence number precede the values.
@@ -51,29 +44,4 @@ impl<'a> RowLookup<'a> {
     pub(crate) fn input_item(&self, input: &Input, row: usize) -> Item {
         Item::of(self.columns.iter().map(|column| input.values[*column].key_value(row)))
     }
-
-    /// Returns bytes that are equal for two stored rows only if their lookup columns are.
-    pub(crate) fn encoded_values(&self, row: PackedRow<'_>) -> Vec<u8> {
-        encode_values(self.columns.iter().map(|column| row.key_value(*column, self.plan.value_forms[*column])))
-    }
-
-    pub(crate) fn stored_item(&self, row: PackedRow<'_>) -> Item {
-        let value = |column: &usize| -> KeyValue<'_> { row.key_value(*column, self.plan.value_forms[*column]) };
-        Item::of(self.columns.iter().map(value))
-    }
-}
-
-/// Returns bytes that are equal for two rows of the same columns only if their values are.
-pub(super) fn encode_values<'a>(values: impl Iterator<Item = KeyValue<'a>>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for value in values {
-        bytes.push(matches!(value, KeyValue::Null).into());
-        match value {
-            KeyValue::Null => {}
-            KeyValue::Word(word) => bytes.extend(word.to_ne_bytes()),
-            KeyValue::Wide(wide) => bytes.extend(wide.to_ne_bytes()),
-            KeyValue::Bytes(string) => bytes.extend(string.len().to_ne_bytes().iter().chain(string)),
-        }
-    }
-    bytes
 }

@@ -2,14 +2,17 @@
 //!
 //! Rows are stored in a [`RowTable`], and keys are stored separately. The order of each key's rows exists only in
 //! memory and is rebuilt on restore. Among rows that compare equal, older rows come first, unless the operator asks for
-//! newer rows first.
+//! newer rows first. An operator that reads its rows through a [`cursor`] can leave some of a key's rows on disk.
 
 mod changing;
+pub(crate) mod cursor;
 mod event_time;
+mod gaps;
 mod identity;
 pub(crate) mod list;
 mod lookup;
 pub(crate) mod order;
+mod paging;
 mod partial;
 mod plan;
 mod refreshes;
@@ -17,6 +20,7 @@ mod row_columns;
 pub(crate) mod snapshot;
 
 use std::cmp::Ordering;
+use std::convert::Infallible;
 
 use arrow::array::ArrayRef;
 use weir_state::expiry::Expiry;
@@ -31,12 +35,15 @@ use crate::clock::Clock;
 use crate::element::Batch;
 use crate::ttl::{FORGOTTEN_MAX, StateTtl};
 pub(crate) use changing::Changing;
+use cursor::Cursor;
 pub(crate) use event_time::{EventTime, timer_map_bytes, units_per_ms};
 pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
-pub(crate) use partial::{ROWS_TABLE, value_key_of};
+pub use paging::PagedRows;
+use paging::Paging;
+pub(crate) use partial::ROWS_TABLE;
 pub(crate) use plan::{ColumnLocation, RowPlan, SplitRows};
 pub(crate) use refreshes::RefreshedRows;
 pub(crate) use row_columns::Picked;
@@ -114,6 +121,8 @@ pub(crate) struct Sorted {
     pub(crate) expiry_counts: ExpiryCounts,
     /// The keys whose rows are being restored and are not sorted yet, each with the number of its earlier rows.
     restored: Vec<(u32, usize)>,
+    /// Present if the rows of large keys can stay on disk. `lists` then has only the others.
+    paging: Option<Box<Paging>>,
 }
 
 impl Sorted {
@@ -131,16 +140,13 @@ impl Sorted {
             now_ms: 0,
             expiry_counts: ExpiryCounts::default(),
             restored: Vec::new(),
+            paging: None,
         }
     }
 
     /// Sets whether newer rows precede older ones among rows that compare equal.
     pub(crate) fn newest_first(self, newest_first: bool) -> Self {
         Self { newest_first, ..self }
-    }
-
-    pub(crate) fn is_newest_first(&self) -> bool {
-        self.newest_first
     }
 
     /// Returns whether the key in a row of `keys` has stored rows.
@@ -171,18 +177,23 @@ impl Sorted {
     }
 
     /// Restarts the TTL of keys that may have no new row. Snapshots have only the write times of rows, so each key's last
-    /// row counts as written.
-    pub(crate) fn renew_durably(&mut self, keys: &[u32]) {
+    /// row in memory counts as written.
+    pub(crate) fn renew_durably(&mut self, keys: &[u32], mut identity: Option<&mut Identity>) -> Result<()> {
         if self.idle.is_none() {
-            return;
+            return Ok(());
         }
         self.tick();
         for &key in keys {
-            if let Some(last) = self.lists[key as usize].last() {
+            let last = match self.lists[key as usize].last() {
+                None => Cursor::new(self, identity.as_deref_mut(), &Input::default(), key).last()?,
+                in_memory => in_memory,
+            };
+            if let Some(last) = last {
                 self.rows.mark(last.row);
                 self.renew(&[key]);
             }
         }
+        Ok(())
     }
 
     /// Removes a bounded number of expired keys, except those that are `busy`. Calls `gone` for each key before
@@ -192,7 +203,8 @@ impl Sorted {
         busy: impl Fn(&List) -> bool,
         mut gone: impl FnMut(&Self, u32) -> Result<()>,
     ) -> Result<Option<Vec<u32>>> {
-        let Some(idle) = &mut self.idle else { return Ok(None) };
+        let is_evicting = self.paging.as_ref().is_some_and(|paging| paging.is_evicting);
+        let Some(idle) = self.idle.as_mut().filter(|_| !is_evicting) else { return Ok(None) };
         let Some(mut keys) = idle.take_some(self.now_ms, FORGOTTEN_MAX) else { return Ok(None) };
         keys.retain(|key| {
             let stays = busy(&self.lists[*key as usize]);
@@ -203,7 +215,7 @@ impl Sorted {
         });
         for &key in &keys {
             gone(self, key)?;
-            self.expiry_counts.expired_rows += self.lists[key as usize].len() as u64;
+            self.expiry_counts.expired_rows += self.row_count(key);
             self.remove_key(key)?;
         }
         Ok(Some(keys))
@@ -234,10 +246,13 @@ impl Sorted {
     /// keys, or `None` if no expired rows remain.
     pub(crate) fn expire(&mut self, mut gone: impl FnMut(u32)) -> Result<Option<Vec<u32>>> {
         self.tick();
-        let Some(rows) = self.rows.expired(self.now_ms, FORGOTTEN_MAX) else { return Ok(None) };
+        let mut keys = self.paging.as_mut().map(|paging| paging.expire(self.now_ms)).unwrap_or_default();
+        let rows = match self.rows.expired(self.now_ms, FORGOTTEN_MAX) {
+            None if keys.is_empty() => return Ok(None),
+            rows => rows.unwrap_or_default(),
+        };
         let nothing = Input::default();
         self.expiry_counts.expired_rows += rows.len() as u64;
-        let mut keys = Vec::with_capacity(rows.len());
         for row in rows {
             gone(row);
             let key = self.rows.owner(row);
@@ -249,7 +264,7 @@ impl Sorted {
         keys.sort_unstable();
         keys.dedup();
         for &key in &keys {
-            if self.lists[key as usize].is_empty() {
+            if self.row_count(key) == 0 {
                 self.forget(key)?;
             }
         }
@@ -287,12 +302,18 @@ impl Sorted {
         self.plan.order.compare((a.lead, || self.view(input, a.row)), (b.lead, || self.view(input, b.row)))
     }
 
-    /// Compares two rows of a key by the sort columns, and breaks ties by arrival order.
-    pub(crate) fn compare_with_age(&self, input: &Input, a: Entry, b: Entry) -> Ordering {
-        let age = |row: u32| match row.checked_sub(FRESH) {
+    /// Returns the sequence number of a stored row, or one that orders an input row as it will be ordered when it is stored.
+    fn number(&self, row: u32) -> i64 {
+        match row.checked_sub(FRESH) {
             Some(row) => self.rows.next_number().saturating_add(row.into()),
             None => self.rows.number(row),
-        };
+        }
+    }
+
+    /// Compares two rows of a key by the sort columns, and breaks ties by arrival order.
+    #[inline]
+    pub(crate) fn compare_with_age(&self, input: &Input, a: Entry, b: Entry) -> Ordering {
+        let age = |row| self.number(row);
         let by_age = || if self.newest_first { age(b.row).cmp(&age(a.row)) } else { age(a.row).cmp(&age(b.row)) };
         self.compare(input, a, b).then_with(by_age)
     }
@@ -301,8 +322,7 @@ impl Sorted {
     pub(crate) fn write_sort_key(&self, row: u32, into: &mut Vec<u8>) {
         into.clear();
         self.plan.order.write_sort_key(View::Kept(self.rows.get(row)), into);
-        let number = self.rows.number(row).cast_unsigned();
-        into.extend_from_slice(&if self.newest_first { !number } else { number }.to_be_bytes());
+        into.extend(paging::age_of(self.rows.number(row), self.newest_first).to_be_bytes());
     }
 
     /// Returns the position at which to insert a new row: after all equal rows, or before them with `newest_first`.
@@ -325,11 +345,14 @@ impl Sorted {
         }
     }
 
-    /// Removes a key that has no rows left.
+    /// Removes a key that has no rows left in memory.
     pub(crate) fn forget(&mut self, key: u32) -> Result<()> {
         self.lists[key as usize] = List::default();
         if let Some(idle) = &mut self.idle {
             idle.forget(key);
+        }
+        if let Some(paging) = &mut self.paging {
+            paging.discard(key, self.keys.hash(key));
         }
         self.keys.forget(key)
     }
@@ -339,7 +362,8 @@ impl Sorted {
         // A list has capacity for at least four entries, and is two thirds full on average.
         let entries = (self.rows.len() * 3 / 2).max(self.keys.len() * 4) * size_of::<Entry>();
         let idle = self.idle.as_ref().map_or(0, Expiry::bytes);
-        self.keys.bytes() + self.rows.bytes() + self.lists.len() * size_of::<List>() + entries + idle
+        let gaps = self.paging.as_deref().map_or(0, Paging::bytes);
+        self.keys.bytes() + self.rows.bytes() + self.lists.len() * size_of::<List>() + entries + idle + gaps
     }
 }
 
@@ -383,16 +407,37 @@ impl<T> Touched<T> {
     /// Returns a key's value, which `first` creates when the batch first touches the key.
     #[inline]
     pub(crate) fn entry(&mut self, key: u32, first: impl FnOnce() -> T) -> &mut T {
-        let mark = self.marks[key as usize] as usize;
-        let known = self.list.get(mark).is_some_and(|(other, _)| *other == key);
-        let mark = if known {
-            mark
-        } else {
-            self.marks[key as usize] = self.list.len() as u32;
-            self.list.push((key, first()));
-            self.list.len() - 1
+        let Ok(value) = self.try_entry(key, || Ok::<T, Infallible>(first()));
+        value
+    }
+
+    /// Like [`Touched::entry`], for a value whose creation can fail.
+    #[inline]
+    pub(crate) fn try_entry<E>(&mut self, key: u32, first: impl FnOnce() -> Result<T, E>) -> Result<&mut T, E> {
+        let mark = match self.index_of(key) {
+            Some(mark) => mark,
+            None => {
+                self.marks[key as usize] = self.list.len() as u32;
+                self.list.push((key, first()?));
+                self.list.len() - 1
+            }
         };
-        &mut self.list[mark].1
+        Ok(&mut self.list[mark].1)
+    }
+
+    #[inline]
+    fn index_of(&self, key: u32) -> Option<usize> {
+        let mark = self.marks[key as usize] as usize;
+        self.list.get(mark).is_some_and(|(other, _)| *other == key).then_some(mark)
+    }
+
+    #[inline]
+    fn value_mut(&mut self, key: u32) -> Option<&mut T> {
+        self.index_of(key).map(|mark| &mut self.list[mark].1)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut (u32, T)> {
+        self.list.iter_mut()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(u32, T)> {

@@ -122,7 +122,7 @@ pub(crate) fn is_unambiguous(lead: u64) -> bool {
 }
 
 /// The sort order of the rows within a key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Order {
     columns: Vec<Column>,
     /// Whether equal sort prefixes imply equal rows, except at `LEAST` and `GREATEST`.

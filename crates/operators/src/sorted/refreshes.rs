@@ -1,10 +1,10 @@
 //! Finds the stored rows to which [refreshes](crate::element::RowOp::Refresh) refer.
 
-use std::cmp::Ordering;
-
 use hashbrown::HashSet;
 use weir_state::rows::PackedRow;
+use weir_types::Result;
 
+use super::cursor::{Cursor, Cut, Side, Ties};
 use super::identity::has_value;
 use super::{FRESH, Identity, Input, RowPlan, Sorted};
 
@@ -29,18 +29,22 @@ impl RowPlan {
 
 impl Sorted {
     /// Restarts the TTL of the stored rows that equal a row of the batch. Without `identity`, they are found by their order.
-    pub(crate) fn refresh(&mut self, input: &Input, mut identity: Option<&mut Identity>) -> RefreshedRows {
+    pub(crate) fn refresh(&mut self, input: &Input, mut identity: Option<&mut Identity>) -> Result<RefreshedRows> {
+        let find_key = |row| Some((self.keys.find(input.hashes[row], &input.keys, row)?, row));
+        let known_rows: Vec<(u32, usize)> = (0..input.rows).filter_map(find_key).collect();
+        if let Some(identity) = &mut identity {
+            self.load_identified(input, identity, known_rows.iter().copied())?;
+        }
         let mut slots = HashSet::new();
         let mut keys = Vec::new();
-        for row in 0..input.rows {
-            let Some(key) = self.keys.find(input.hashes[row], &input.keys, row) else { continue };
+        for (key, row) in known_rows {
             let known = slots.len();
             match &mut identity {
                 // An earlier row of the batch that has found the first of these has found all of them.
                 Some(identity) => {
                     _ = identity.matching(&self.rows, &input.values, key, row).all(|slot| slots.insert(slot))
                 }
-                None => slots.extend(self.closest_rows(input, key, row)),
+                None => slots.extend(self.closest_rows(input, key, row)?),
             }
             keys.extend((slots.len() > known).then_some(key));
         }
@@ -50,30 +54,31 @@ impl Sorted {
             slots.iter().for_each(|slot| self.rows.mark(*slot));
             self.renew(&keys);
         }
-        RefreshedRows { slots, keys }
+        Ok(RefreshedRows { slots, keys })
     }
 
     /// Returns the rows that are equal in all columns, or else those that differ only in volatile ones.
-    fn closest_rows(&self, input: &Input, key: u32, row: usize) -> Vec<u32> {
-        let mut rows = self.equal_rows(input, key, row);
+    fn closest_rows(&mut self, input: &Input, key: u32, row: usize) -> Result<Vec<u32>> {
+        let mut rows = self.equal_rows(input, key, row)?;
         let is_identical = |slot: &u32| {
             input.values.iter().enumerate().all(|(value, values)| has_value(self.rows.get(*slot), values, value, row))
         };
         if rows.len() > 1 && rows.iter().any(is_identical) {
             rows.retain(is_identical);
         }
-        rows
+        Ok(rows)
     }
 
-    fn equal_rows(&self, input: &Input, key: u32, row: usize) -> Vec<u32> {
+    fn equal_rows(&mut self, input: &Input, key: u32, row: usize) -> Result<Vec<u32>> {
         let entry = input.entry(row, FRESH | row as u32);
-        let list = &self.lists[key as usize];
-        let is_equal = |slot: &u32| self.plan.is_refreshed_by(self.rows.get(*slot), input, row);
-        if self.plan.order.values().any(|value| self.plan.is_volatile(value)) {
-            return list.iter().map(|other| other.row).filter(is_equal).collect();
-        }
-        let first = list.find(|other| self.compare(input, other, entry) == Ordering::Less);
-        let ties = list.iter_from(first).take_while(|other| self.compare(input, *other, entry) == Ordering::Equal);
-        ties.map(|tie| tie.row).filter(is_equal).collect()
+        let [start, end] = if self.plan.order.values().any(|value| self.plan.is_volatile(value)) {
+            [Cut::Start, Cut::End]
+        } else {
+            [Side::Before, Side::After].map(|side| Cut::At { entry, side, ties: Ties::Together })
+        };
+        let mut slots: Vec<u32> =
+            Cursor::new(self, None, input, key).rows_between(start, end)?.map(|tie| tie.row).collect();
+        slots.retain(|slot| self.plan.is_refreshed_by(self.rows.get(*slot), input, row));
+        Ok(slots)
     }
 }

@@ -24,14 +24,17 @@ impl Sorted {
 
     /// Restores rows from a snapshot, and calls `show` with each row's slot and its index in the input. Call
     /// [`Sorted::put_in_order`] afterwards.
-    pub(crate) fn restore(
+    pub(crate) fn restore(&mut self, state: &RestoredRows, show: impl FnMut(&Self, &Input, u32, usize)) -> Result<()> {
+        check_rows(state, &self.plan.state_tables())?;
+        self.restore_rows(&state.rows, show)
+    }
+
+    pub(super) fn restore_rows(
         &mut self,
-        state: &RestoredRows,
+        batch: &RecordBatch,
         mut show: impl FnMut(&Self, &Input, u32, usize),
     ) -> Result<()> {
-        check_rows(state, &self.plan.state_tables())?;
         let first = 1 + self.plan.keys.len();
-        let batch = &state.rows;
         let input = restored(&self.plan, batch, first + 1)?;
         let written = written_ms(batch)?;
         let Data::Words(numbers) = Values::new(batch.column(first))?.data else {
@@ -61,18 +64,22 @@ impl Sorted {
 
     /// Sorts the rows of the restored keys and returns those keys. All of their rows must have been restored.
     pub(crate) fn put_in_order(&mut self) -> Vec<u32> {
+        self.put_in_order_with(&Input::default())
+    }
+
+    /// Like [`Sorted::put_in_order`], for keys that may have rows of `input`.
+    pub(super) fn put_in_order_with(&mut self, input: &Input) -> Vec<u32> {
         let mut keys = std::mem::take(&mut self.restored);
         keys.sort_unstable();
         keys.dedup_by_key(|(key, _)| *key);
-        let nothing = Input::default();
         for &(key, earlier_rows) in &keys {
             let mut list = std::mem::take(&mut self.lists[key as usize]);
             if list.len() > 2 * earlier_rows {
-                list.sort(|a, b| self.compare_with_age(&nothing, *a, *b));
+                list.sort(|a, b| self.compare_with_age(input, *a, *b));
             } else {
                 let added: Vec<_> = (earlier_rows..list.len()).filter_map(|_| list.pop()).collect();
                 for entry in added {
-                    list.insert(list.find(|other| self.compare_with_age(&nothing, other, entry).is_lt()), entry);
+                    list.insert(list.find(|other| self.compare_with_age(input, other, entry).is_lt()), entry);
                 }
             }
             self.lists[key as usize] = list;

@@ -141,9 +141,10 @@ impl EvictedRows<'_> {
             let place = self.written - self.gathered.start;
             let lookup =
                 items.spec().lookup_columns.iter().map(|&column| table.key_value(&self.columns, column, place));
-            let item = items.chosen_item(self.rows[self.written].row.slot).unwrap_or_else(|| Item::of(lookup));
+            let slot = self.rows[self.written].row.slot;
+            let item = items.chosen_item(slot).unwrap_or_else(|| Item::of(lookup));
             table.encode_record(&self.columns, place, &mut encoded);
-            items.add_row((hash, item), [&encoded[0], &encoded[1]], outline)?;
+            items.add_row((hash, item), slot, [&encoded[0], &encoded[1]], outline)?;
             self.advance(1);
         }
         Ok(())

@@ -226,7 +226,7 @@ impl<'a> Output<'a> {
                     check_wanted(self.wanted)?;
                 }
                 match record.change {
-                    _ if self.base.is_some_and(|base| record.stamp <= base) => {}
+                    _ if record.is_copy() || self.base.is_some_and(|base| record.stamp <= base) => {}
                     Change::Row(_) => {
                         rows.add_record(*table, record, &mut |_, batch| files.rows.write(batch.columns()))?
                     }

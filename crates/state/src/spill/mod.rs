@@ -35,8 +35,8 @@ pub use eviction::Evicted;
 pub(crate) use frozen::Destination;
 pub use frozen::{FrozenSpill, write_spilled};
 pub use items::{
-    Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, MergedItems,
-    Outline, SPARE_ROWS_PARTS,
+    Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, LoadCounts,
+    MergedItems, OUTLINED_KEYS, Outline, RowLoader, RowOrder, SPARE_ROWS_PARTS, WritePosition,
 };
 pub use map::{MapEntries, SpilledMap};
 pub use merge::{Merge, Merged};

@@ -15,7 +15,7 @@ use arrow::array::{ArrayRef, NullBufferBuilder, RecordBatch, UInt64Array};
 use arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use weir_types::{Error, Result};
 
-use super::items::Record;
+use super::items::{OUTLINED_KEYS, Record};
 use crate::format::columns::{self, Role};
 use crate::format::file::{BLOCK_BYTES, BLOCK_ROWS, HASH_COLUMN};
 use crate::format::schema::GROUPS;
@@ -111,6 +111,15 @@ impl Table {
         let schema = Arc::new(Schema::new(self.schema.fields()[..=self.identity].to_vec()));
         Self { name: self.name.clone(), schema, forms: self.forms[..self.identity].to_vec(), identity: self.identity }
     }
+
+    /// Returns the table [`OUTLINED_KEYS`] for this ordered table.
+    pub(super) fn of_outlined_keys(&self) -> Self {
+        let Self { schema, mut forms, identity, .. } = self.of_identities();
+        let description = Arc::new(Field::new("description", DataType::Binary, false));
+        let fields: Vec<_> = schema.fields().iter().cloned().chain([description]).collect();
+        forms.push(Form::Bytes);
+        Self { name: OUTLINED_KEYS.to_owned(), schema: Arc::new(Schema::new(fields)), forms, identity }
+    }
 }
 
 /// Appends a decimal. Most fit in the low word, and the high word is then encoded as zero.
@@ -192,7 +201,7 @@ impl<'t> Decoder<'t> {
     pub(super) fn add_record(&mut self, number: usize, record: Record<'_>, emit: Emit<'_>) -> Result<()> {
         let table = self.tables.get_mut(number).ok_or_else(unreadable)?;
         let identity = table.table.identity;
-        table.add_columns(0..identity, &mut Reader(record.identity)).ok_or_else(unreadable)?;
+        table.add_columns(0..identity, &mut Reader(record.identifying_columns())).ok_or_else(unreadable)?;
         table.add_columns(identity..table.columns.len(), &mut Reader(record.values())).ok_or_else(unreadable)?;
         table.end_row(number, record.address.hash, emit)
     }

@@ -46,6 +46,8 @@ pub struct Layout {
     /// Whether the operator receives rows without their keys, which are loaded only when a row is due. See
     /// [`SpilledTables::defer`].
     pub defers: bool,
+    /// Whether the operator never needs all items of a key, which can therefore exceed [`Limits::key`].
+    pub has_unbounded_keys: bool,
     /// The time after eviction at which rows expire, unless their key has a timer.
     pub lifetime_ms: Option<u64>,
 }
@@ -157,9 +159,10 @@ impl SpilledTables {
         runs.chain(self.items.iter().map(ItemStore::disk_bytes)).sum()
     }
 
-    /// Returns the size of the largest key in any run.
+    /// Returns the size of the largest key that may have to be loaded as a whole.
     pub fn largest_key_bytes(&self) -> u64 {
-        let items: u64 = self.items.iter().map(ItemStore::largest_key_bytes).sum();
+        let completable = self.items.iter().filter(|_| !self.layout.has_unbounded_keys);
+        let items: u64 = completable.map(ItemStore::largest_key_bytes).sum();
         items + self.runs.iter().map(|run| run.entries.largest_key_bytes).max().unwrap_or(0)
     }
 
@@ -265,7 +268,8 @@ impl SpilledTables {
         Stamp(now_ms.saturating_sub(*self.origin_ms.get_or_insert(now_ms)).max(0).unsigned_abs())
     }
 
-    /// Shrinks filters and indexes until they fit in `bytes_max`. The runs of whole keys may keep half of it.
+    /// Shrinks filters and indexes until they fit in `bytes_max`. The runs of whole keys may keep half of it. Every change of the
+    /// runs ends with this call, which also passes them to the loaders.
     fn shrink(&mut self, bytes_max: usize) {
         let of_items = bytes_max - self.entry_index_bytes().min(bytes_max / 2);
         let items_share = of_items as f64 / self.item_index_bytes().max(1) as f64;
@@ -274,6 +278,9 @@ impl SpilledTables {
         }
         let of_entries = bytes_max.saturating_sub(self.item_index_bytes());
         weir_sorted_runs::shrink(self.runs.iter_mut().map(|run| &mut run.entries.sorted), of_entries);
+        for (store, items) in self.items.iter().enumerate() {
+            self.table_of_store(store).inspect(|table| items.publish_runs(&self.tables[*table]));
+        }
     }
 
     /// Returns the oldest runs, through the last one with a useless filter, if the newer ones justify rewriting the
@@ -411,8 +418,8 @@ impl SpilledTables {
 
     /// Drops all runs and resets the instance to its initial state.
     pub fn clear(&mut self) {
-        let item_tables = self.items.iter().map(|items| items.spec().clone());
-        *self = Self::new(Arc::clone(&self.disk), self.range, self.layout).with_item_tables(item_tables);
+        let items = self.items.iter().map(ItemStore::emptied).collect();
+        *self = Self { items, ..Self::new(Arc::clone(&self.disk), self.range, self.layout) };
     }
 
     /// Returns the number of run reads that looking up these hashes would need.

@@ -42,11 +42,33 @@ pub(crate) fn disk_bytes(detail: &JobDetail) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn state_of_twenty_times_its_memory_survives_a_kill_and_a_rescale() {
-    let mut cluster = cluster(&["state.memory=2MiB"]);
     // The state holds 60 MB of strings, and each key's second row arrives long after its first.
     let query = "SELECT k, COUNT(DISTINCT text) AS texts, SUM(n) AS total FROM numbers GROUP BY k";
-    let job = submit(&cluster, KEYS, 100, query, &["-p", "2"]);
-    let spilled = job_until(&cluster, &job, "spilled", |detail| disk_bytes(detail) > 0).await;
+    let expected = (0..KEYS).map(|key| format!("{key} 2 {}", 2 * key + KEYS));
+    check_with_kill_and_rescale(query, 0, ["k", "texts", "total"], expected).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_top_n_and_distinct_values_without_a_key_can_exceed_the_memory_budget() {
+    // The second row of each key retracts the first row of the ranking.
+    let query = "SELECT k, n, place FROM (SELECT *, ROW_NUMBER() OVER (ORDER BY n, text) AS place
+        FROM (SELECT k, MAX(n) AS n, MAX(text) AS text FROM numbers GROUP BY k)) WHERE place <= 3
+        UNION ALL SELECT MAX(k), COUNT(DISTINCT text), 0 FROM numbers";
+    let ranking = (0..3).map(|key| format!("{key} {} {}", key + KEYS, key + 1));
+    let expected = ranking.chain([format!("{} {} 0", KEYS - 1, 2 * KEYS)]);
+    check_with_kill_and_rescale(query, 100 << 20, ["k", "n", "place"], expected).await;
+}
+
+/// Kills a job once it has spilled more than `spilled_bytes`, and finishes it at another parallelism.
+async fn check_with_kill_and_rescale(
+    query: &str,
+    spilled_bytes: u64,
+    columns: [&str; 3],
+    expected: impl Iterator<Item = String>,
+) {
+    let mut cluster = cluster(&["state.memory=2MiB"]);
+    let job = submit(&cluster, KEYS, if spilled_bytes == 0 { 100 } else { 1500 }, query, &["-p", "2"]);
+    let spilled = job_until(&cluster, &job, "spilled", |detail| disk_bytes(detail) > spilled_bytes).await;
     let newest = spilled.recent_snapshots.iter().map(|snapshot| snapshot.triggered_at_ms).max();
     let before = checkpoint_after(&cluster, &job, newest.unwrap_or_default()).await;
     assert!(cluster.weir(&["job", "show", &job]).stdout.contains("State beyond memory:"));
@@ -59,10 +81,10 @@ async fn state_of_twenty_times_its_memory_survives_a_kill_and_a_rescale() {
     for line in cluster.weir(&["stream", "read", "test/found"]).stdout.lines() {
         let change: Value = serde_json::from_str(line).expect("JSON lines");
         let (row, count) = if change["op"] == "d" { (&change["before"], -1) } else { (&change["after"], 1) };
-        *rows.entry(format!("{} {} {}", row["k"], row["texts"], row["total"])).or_default() += count;
+        *rows.entry(columns.map(|column| row[column].to_string()).join(" ")).or_default() += count;
     }
     rows.retain(|_, count| *count != 0);
-    let expected: BTreeMap<String, i64> = (0..KEYS).map(|key| (format!("{key} 2 {}", 2 * key + KEYS), 1)).collect();
+    let expected: BTreeMap<String, i64> = expected.map(|row| (row, 1)).collect();
     assert!(
         rows == expected,
         "{} rows, such as {:?}",
@@ -74,7 +96,9 @@ async fn state_of_twenty_times_its_memory_survives_a_kill_and_a_rescale() {
 
 /// Runs a job over `keys` keys, and returns the message and hint of its first error.
 async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
-    let job = submit(cluster, keys, 1_000_000, "SELECT k, COUNT(DISTINCT text) AS texts FROM numbers GROUP BY k", &[]);
+    // The median needs the values of a key in memory.
+    let query = "SELECT k, COUNT(DISTINCT text) AS texts, PERCENTILE(n, 0.5) AS median FROM numbers GROUP BY k";
+    let job = submit(cluster, keys, 1_000_000, query, &[]);
     let failed = job_until(cluster, &job, "a failure", |detail| !detail.failures.is_empty()).await;
     let error = failed.failures[0].error.clone().expect("an error");
     (error.message, format!("{:?}", error.hint))

@@ -7,6 +7,7 @@ mod existence;
 mod expiring_ranks;
 mod frames;
 mod leading_rows;
+mod paged;
 mod patterns;
 mod versions;
 

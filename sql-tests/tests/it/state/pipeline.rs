@@ -60,9 +60,8 @@ impl Pipeline {
         let keyed = subject.graph.operators.iter().filter_map(|operator| {
             let make =
                 keyed_maker(&subject.graph, operator, KeyRange::FULL, &subject.clock(), None).expect("a plan")?;
-            let first = make().expect("an operator");
-            // An operator without a key never spills.
-            let machine = Machine::new(1 << 30, if first.key_columns(0).is_empty() { u64::MAX } else { state_memory });
+            let mut first = make().expect("an operator");
+            let machine = Machine::new(1 << 30, if first.can_spill() { state_memory } else { u64::MAX });
             let space = machine.budget.spill().expect("a disk");
             let stage = Spilling::new(first, make, KeyRange::FULL, space, &machine.budget);
             Some((operator.id, (stage.with_clock(subject.clock()), machine)))

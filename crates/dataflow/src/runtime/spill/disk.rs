@@ -13,8 +13,8 @@ use weir_operators::partial_keys::Request;
 use weir_state::Since;
 use weir_state::memory::Memory;
 use weir_state::spill::{
-    EntryStores, Evicted, FrozenSpill, Item, ItemStore, Layout, Limits, Loaded, Merged, MergedItems, SpilledTables,
-    Timer,
+    EntryStores, Evicted, FrozenSpill, Item, ItemStore, Layout, Limits, LoadCounts, Loaded, Merged, MergedItems,
+    RowLoader, SpilledTables, Timer,
 };
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
@@ -30,6 +30,8 @@ const ENTRY_INDEX_SHARE: usize = 8;
 pub(super) struct Disk {
     /// One entry for all tables, or one for each of [`Keyed::input_tables`]. Empty while the tables are lent to a job.
     tables: Vec<SpilledTables>,
+    /// Present if the operator has [`Keyed::paged_rows`].
+    loader: Option<RowLoader>,
     job: Option<Job<(Vec<SpilledTables>, Vec<Loaded>)>>,
     /// The running merge. Its result includes the index of its entry in `tables`.
     merge: Option<Job<(usize, MergeResult)>>,
@@ -69,20 +71,39 @@ pub(super) struct Summary {
 impl Disk {
     pub(super) fn new(operator: &mut dyn Keyed, range: KeyRange, share: &Share) -> Self {
         let defers = operator.waiting_rows().is_some();
-        let layout = |table, appends| Layout { table, appends, defers, lifetime_ms: operator.lifetime_ms(table) };
+        let has_unbounded_keys = operator.allows_unbounded_keys();
+        let layout = |table, appends| Layout {
+            table,
+            appends,
+            defers,
+            has_unbounded_keys,
+            lifetime_ms: operator.lifetime_ms(table),
+        };
         let layouts = match operator.input_tables() {
             None => vec![layout(None, false)],
             Some(tables) => tables.into_iter().map(|(table, appends)| layout(Some(table), appends)).collect(),
         };
         let item_tables = operator.partial_keys().map(|operator| operator.item_tables()).unwrap_or_default();
+        let ordered_table = operator.paged_rows().map(|rows| rows.table());
+        let loader = operator.paged_rows().map(|rows| {
+            let loader = RowLoader::default();
+            rows.start(loader.clone());
+            loader
+        });
         let tables = layouts.into_iter().map(|layout| {
             let own = item_tables.iter().filter(|table| layout.table.is_none_or(|name| name == table.name));
-            SpilledTables::new(Arc::clone(&share.space.disk), range, layout).with_item_tables(own.cloned())
+            let tables =
+                SpilledTables::new(Arc::clone(&share.space.disk), range, layout).with_item_tables(own.cloned());
+            match ordered_table.clone().zip(loader.clone()) {
+                Some((table, loader)) => tables.with_ordered_table(table, loader),
+                None => tables,
+            }
         });
         let (job, merge, waits_for_merge, alive, summary) = Default::default();
         let entries = EntryStores::new(Arc::clone(&share.space.disk));
         Self {
             tables: tables.collect(),
+            loader,
             job,
             merge,
             entries,
@@ -102,10 +123,19 @@ impl Disk {
     /// they were restored.
     pub(super) fn has_only_plain_keys(&self) -> bool {
         let is_plain = |tables: &SpilledTables| {
-            let Layout { table, appends, defers, lifetime_ms } = tables.layout();
+            let Layout { table, appends, defers, lifetime_ms, .. } = tables.layout();
             table.is_none() && !appends && !defers && lifetime_ms.is_none() && tables.item_runs() == 0
         };
         !self.is_empty() && !self.is_lent() && self.entries.is_empty() && self.tables.iter().all(is_plain)
+    }
+
+    pub(super) fn has_ordered_table(&self) -> bool {
+        self.loader.is_some()
+    }
+
+    /// Returns what the operator has loaded by itself.
+    pub(super) fn load_counts(&self) -> LoadCounts {
+        self.loader.as_ref().map(RowLoader::counts).unwrap_or_default()
     }
 
     pub(super) fn is_lent(&self) -> bool {
@@ -140,6 +170,11 @@ impl Disk {
         let of_group =
             |(group, tables): (usize, &SpilledTables)| (0..tables.item_stores().len()).map(move |store| (group, store));
         self.tables.iter().enumerate().flat_map(of_group).collect()
+    }
+
+    /// See [`SpilledTables::discard_items`].
+    pub(super) fn discard_keys(&mut self, hashes: &[u64]) {
+        self.tables.iter_mut().for_each(|tables| hashes.iter().for_each(|hash| tables.discard_items(*hash)));
     }
 
     /// See [`SpilledTables::split_key`].

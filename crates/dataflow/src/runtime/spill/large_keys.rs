@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use weir_operators::element::{Batch, RowOp};
 use weir_operators::operator::{Collector, Progress, Timing};
 use weir_operators::portion::take_rows;
-use weir_state::key_hash::hash_keys;
+use weir_state::key_hash::{hash_keys, hash_values};
 use weir_types::Result;
 
 use super::Spilling;
@@ -99,7 +99,7 @@ impl Spilling {
     pub(crate) fn reloads(&self) -> Option<Reloads> {
         Some(Reloads {
             batch_bytes: self.reload_batch_bytes()?,
-            loaded_bytes: self.reordering.loaded_bytes,
+            loaded_bytes: self.reordering.loaded_bytes + self.disk.load_counts().row_bytes,
             postponed_bytes_max: if self.reordering.is_allowed { self.disk.summary.disk_bytes } else { 0 },
         })
     }
@@ -145,7 +145,7 @@ impl Spilling {
     fn reload_batch_bytes(&self) -> Option<usize> {
         let loads_large_keys = self.disk.summary.largest_key_bytes >= LARGE_KEY_BYTES
             && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LARGE_KEY_BYTES);
-        let has_large_keys = loads_large_keys || self.loads_eager_rows;
+        let has_large_keys = loads_large_keys || self.loads_eager_rows || self.disk.load_counts().row_bytes > 0;
         let has_benefit = self.reordering.is_allowed
             || self.operator.reports_origins()
             || self.operator.timing() == Timing::EventTime;
@@ -226,7 +226,12 @@ impl Spilling {
     /// Computes the key hashes of up to `rows_max` leading rows.
     pub(super) fn hash_rows(&mut self, input: usize, batch: &Batch, rows_max: usize) -> Result<()> {
         let keys = self.operator.key_columns(input).iter();
-        let keys = keys.map(|&key| batch.rows.column(key).slice(0, batch.len().min(rows_max)));
-        hash_keys(&keys.collect::<Vec<_>>(), &mut self.hashes)
+        let rows = batch.len().min(rows_max);
+        let keys: Vec<_> = keys.map(|&key| batch.rows.column(key).slice(0, rows)).collect();
+        if keys.is_empty() {
+            hash_values(&[], rows, &mut self.hashes);
+            return Ok(());
+        }
+        hash_keys(&keys, &mut self.hashes)
     }
 }

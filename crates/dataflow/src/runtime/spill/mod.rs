@@ -1,6 +1,6 @@
 //! Spilling, which lets the state of any keyed operator grow beyond memory.
 //!
-//! The operator itself never accesses the disk. When memory is low, it is frozen as for a snapshot and replaced by an
+//! When memory is low, the operator is frozen as for a snapshot and replaced by an
 //! empty instance, and its state is written to disk as a sorted run ([`weir_state::spill`]). Before the operator
 //! receives rows, their keys are restored from the runs. Before it receives a watermark or a clock tick, the keys with
 //! due timers are restored ([`sweep`]). While nothing is spilled, calls go straight to the operator.
@@ -9,9 +9,10 @@
 //!
 //! - The operator has the complete state of a key before it processes that key, except for its tables in entry stores
 //!   ([`Keyed::use_entry_stores`]). A row that only waits for the watermark needs its key when it is due
-//!   ([`Keyed::waiting_rows`]). Of a [`partial`] key, the operator has the rows that it has requested.
+//!   ([`Keyed::waiting_rows`]). Of a [`partial`] key, the operator has the rows that it has requested. It loads
+//!   [`Keyed::paged_rows`] by itself.
 //! - The operator is frozen, and keys are restored into it, only when it has no output pending.
-//! - The compute thread never blocks on disk I/O.
+//! - The compute thread blocks on disk I/O only for the rows and entries that the operator loads by itself.
 
 mod disk;
 mod held_output;
@@ -34,7 +35,7 @@ use std::task::{Context, Poll, ready};
 use hashbrown::HashSet;
 use weir_operators::clock::Clock;
 use weir_operators::element::{Batch, Watermark};
-use weir_operators::operator::{Collector, Frozen, Keyed, Operator, Progress, Spillable, Timing};
+use weir_operators::operator::{Collector, Frozen, Keyed, Operator, PagedRows, Progress, Spillable, Timing};
 use weir_operators::portion::Portion;
 use weir_state::memory::{Memory, uncounted};
 use weir_state::spill::{Evicted, Loaded, Timer};
@@ -51,7 +52,7 @@ pub(crate) use large_keys::Reloads;
 use large_keys::Reordering;
 use pacing::SweepPacer;
 use phases::{ChangeTracker, Eviction, Fetched, LargeKeyTracker};
-use restore::IncompleteKeys;
+use restore::{IncompleteKeys, SplitKeys};
 pub use restoring::StoredState;
 use restoring::{Restoring, ScanMode};
 pub(crate) use sorted_output::{NextRows, SortedOutput};
@@ -64,6 +65,8 @@ use waiting_keys::WaitingKeys;
 const LOOK_INTERVAL_MS: i64 = 1000;
 /// The assumed maximum ratio of state's size in memory to its size on disk. It is rarely exceeded.
 const EXPANSION: u64 = 8;
+/// The number of input rows after which memory is checked again, if each of them can make the operator load further rows.
+const PAGED_ROWS_MAX: usize = 1024;
 
 /// A factory for empty instances of a keyed operator.
 pub type Make = Box<dyn Fn() -> Result<Box<dyn Keyed>>>;
@@ -104,6 +107,7 @@ pub struct Spilling {
     /// are complete.
     restored_from: Option<Horizon>,
     incomplete: Option<IncompleteKeys>,
+    split_keys: SplitKeys,
     turn: LargeKeyTurn,
     /// The lazy restore that is in progress.
     restoring: Option<Restoring>,
@@ -154,6 +158,7 @@ impl Spilling {
             swept_ms: i64::MIN,
             restored_from: None,
             incomplete: None,
+            split_keys: SplitKeys::default(),
             turn: LargeKeyTurn::default(),
             restoring: None,
             changes: ChangeTracker::new(),
@@ -241,7 +246,9 @@ impl Spilling {
             return Ok(batch.len());
         }
         // The keys of a whole mini-batch need not fit in memory.
-        self.hash_rows(input, batch, batch.cut_within(2 * BatchLimits::default().rows))?;
+        let may_load_rows = self.disk.has_ordered_table() && self.disk.summary.has_partial_keys;
+        let rows_max = if may_load_rows { PAGED_ROWS_MAX } else { 2 * BatchLimits::default().rows };
+        self.hash_rows(input, batch, batch.cut_within(rows_max))?;
         if let Some(restoring) = &mut self.restoring {
             let ready = restoring.fetch(&self.hashes);
             if ready == 0 {
@@ -288,7 +295,13 @@ impl Spilling {
 
     /// Returns the size of the spilled state and the counters of reads from it.
     pub fn spill_progress(&self) -> SpillProgress {
-        SpillProgress { disk_bytes: self.disk.summary.disk_bytes + self.disk.entries.disk_bytes(), ..self.progress }
+        let loads = self.disk.load_counts();
+        SpillProgress {
+            disk_bytes: self.disk.summary.disk_bytes + self.disk.entries.disk_bytes(),
+            misses: self.progress.misses + loads.reads,
+            read_bytes: self.progress.read_bytes + loads.read_bytes,
+            ..self.progress
+        }
     }
 
     /// Applies the results of finished disk jobs. Returns `true` if there is no job to wait for.
@@ -350,7 +363,7 @@ impl Spilling {
 
     /// [`Spilling::spill_if_needed`], with the scan of a lazy restore in the given mode.
     fn spill_if_needed_while(&mut self, mode: ScanMode) -> Result<Progress> {
-        if !self.collect()? || self.turn.is_waiting()? {
+        if !self.collect()? || self.turn.is_waiting()? || self.reloads_split_keys() {
             return Ok(Progress::More);
         }
         // Pause the scan after an eviction. Otherwise it could refill the memory every time and starve the input.
@@ -398,6 +411,7 @@ impl Spilling {
 
     /// Starts writing the operator's state to disk, and replaces the operator with an empty instance.
     fn write_instance(&mut self, seen_until_ms: i64) -> Result<()> {
+        self.operator.paged_rows().map_or(Ok(()), PagedRows::prepare_eviction)?;
         let mut timers = Vec::new();
         if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
             let mut add = |hash, due_ms: i64| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash });
@@ -429,6 +443,9 @@ impl Spilling {
                 next.skip_numbers(evicted.next_number());
             }
         }
+        eager.extend(
+            evicted.paged_rows().zip(self.operator.paged_rows()).and_then(|(evicted, next)| evicted.evict(next)),
+        );
         if let Some((waiting, number)) = self.operator.waiting_rows().zip(next_number) {
             waiting.skip_numbers(number);
         }
@@ -449,7 +466,7 @@ impl Operator for Spilling {
         let completes_keys = state.completes.is_some();
         self.restore_rows(state)?;
         if completes_keys {
-            self.incomplete = None;
+            self.complete_restored_keys();
         }
         Ok(())
     }

@@ -20,7 +20,11 @@ impl Spilling {
         let stores = self.disk.item_stores();
         let mut requests = Requests::new(&stores, &self.hashes[..batch.len()], passed);
         operator.request_rows(input, batch, &mut requests)?;
-        let LackingRows { mut items, mut keys } = requests.finish();
+        let LackingRows { mut items, mut keys, discarded } = requests.finish();
+        if !discarded.is_empty() {
+            self.disk.discard_keys(&discarded);
+            return self.fetch_items(input, batch, passed);
+        }
 
         let with_items = first_row(&items, batch).unwrap_or(batch.len());
         if with_items == 0 || (!items.is_empty() && self.fetched < Fetched::ItemsOfRows) {
@@ -56,6 +60,10 @@ impl Spilling {
         let mut lacking = requests.finish();
         if lacking.items.is_empty() && !hashes.is_empty() {
             lacking = operator.request_due_rows(until_ms, &hashes, &stores)?;
+        }
+        if !lacking.discarded.is_empty() {
+            self.disk.discard_keys(&lacking.discarded);
+            return self.lacking_due_rows(until_ms);
         }
         if lacking.items.is_empty() && lacking.keys.is_empty() {
             self.prepared_keys.extend(hashes);

@@ -4,6 +4,8 @@
 //!
 //! - A join can have a key that exceeds the budget, because it appends rows without reading the key. A join can
 //!   therefore spill in the middle of a key.
+//! - An operator that [allows unbounded keys](weir_operators::operator::Keyed::allows_unbounded_keys) also spills in the middle of a
+//!   key. It then reloads the incomplete keys, whose large tables stay on disk.
 //! - The tables in entry stores can exceed the budget too, and are flushed in the middle of a key.
 //! - Every other operator has held each key in memory as a whole. It spills only between keys, and the key that is
 //!   being restored counts as spillable. Only one operator at a time restores a large key, because the original job may
@@ -30,6 +32,14 @@ pub(super) struct IncompleteKeys {
     last_hash: u64,
     /// The memory that the operator uses for these keys.
     bytes: u64,
+}
+
+/// The incomplete keys of an operator that allows unbounded keys.
+#[derive(Debug, Default)]
+pub(super) struct SplitKeys {
+    hashes: Vec<u64>,
+    /// Whether they have been evicted, and must be reloaded before they receive further rows.
+    are_evicted: bool,
 }
 
 impl Spilling {
@@ -98,12 +108,16 @@ impl Spilling {
         let before = self.operator.state_bytes();
         self.is_used = true;
         self.restored_from = Some(rows.horizon.clone());
+        let can_split = self.operator.allows_unbounded_keys();
+        if can_split {
+            self.split_keys.hashes.extend(rows.hashes().chunk_by(|one, next| one == next).map(|equal| equal[0]));
+        }
         self.operator.restore(rows)?;
         let incomplete = self.incomplete.get_or_insert_default();
         incomplete.last_hash = last_hash;
         incomplete.bytes += self.operator.state_bytes().saturating_sub(before);
         let limit = self.share.budget_limit();
-        if incomplete.bytes > limit.saturating_add(KEY_EXCESS_MAX) && !self.can_split_keys() {
+        if incomplete.bytes > limit.saturating_add(KEY_EXCESS_MAX) && !self.can_split_keys() && !can_split {
             return Err(key_too_large(last_hash, limit));
         }
         Ok(())
@@ -124,7 +138,7 @@ impl Spilling {
             // The scan can be in the middle of a key that the lookup has delivered already.
             self.incomplete.get_or_insert_default();
         } else {
-            self.incomplete = None;
+            self.complete_restored_keys();
         }
         if let Some(restoring) = self.restoring.take_if(|restoring| restoring.is_done()) {
             restoring.finish();
@@ -134,6 +148,18 @@ impl Spilling {
 
     fn can_split_keys(&self) -> bool {
         self.operator.input_tables().is_some()
+    }
+
+    pub(super) fn complete_restored_keys(&mut self) {
+        self.incomplete = None;
+        self.split_keys = SplitKeys::default();
+    }
+
+    /// Starts loading the keys that the last eviction has split, and returns whether the caller must wait for them.
+    pub(super) fn reloads_split_keys(&mut self) -> bool {
+        let SplitKeys { hashes, are_evicted } = &mut self.split_keys;
+        *are_evicted = *are_evicted && self.disk.fetch(&self.share, 0, hashes, |_| true, true) < hashes.len();
+        *are_evicted
     }
 
     /// The part of [`Spilling::spill_if_needed_while`] that runs while some keys are only partly restored.
@@ -153,6 +179,18 @@ impl Spilling {
                 self.incomplete = Some(IncompleteKeys { bytes: 0, ..keys });
                 return self.evict(self.swept_ms).map(|()| Progress::More);
             }
+        } else if self.operator.allows_unbounded_keys() {
+            // A key that ends soon is not worth an eviction of its own.
+            if self.must_spill() && keys.bytes >= self.share.limits(1).load as u64 {
+                self.restored_from.clone().map_or(Ok(()), |horizon| self.operator.finish_restore(horizon))?;
+                // An incomplete key must not expire, because its other rows need it.
+                self.operator.partial_keys().into_iter().for_each(|operator| operator.set_has_partial_keys(true));
+                self.split_keys.hashes.sort_unstable();
+                self.split_keys.hashes.dedup();
+                self.split_keys.are_evicted = true;
+                self.incomplete = Some(IncompleteKeys { bytes: 0, ..keys });
+                return self.evict(self.swept_ms).map(|()| Progress::More);
+            }
         } else if self.share.is_large_key(keys.bytes) && !self.turn.acquire(&self.share.space) {
             return Ok(Progress::More);
         }
@@ -164,7 +202,7 @@ impl Spilling {
 
     /// Tells the operator that all keys restored so far are complete.
     pub(super) fn end_restore(&mut self) -> Result<()> {
-        self.incomplete = None;
+        self.complete_restored_keys();
         if let Some(horizon) = self.restored_from.take() {
             self.operator.finish_restore(horizon.clone())?;
             self.horizon = self.operator.released().unwrap_or(horizon).going_on();

@@ -1,13 +1,12 @@
-//! Lets an updating `OVER` change large spilled keys of which it has only the rows around the last change.
+//! Lets an updating `OVER` whose frames start at the first row change large spilled keys of which it has only the last rows.
 //!
-//! The eager rows of a key form a span of its sort order, and its outline has the sort keys that limit the span. If frames
-//! start at the first row, the span reaches to the last row, and the outline also has the totals of the earlier ones. A key is
-//! completed before a change that needs rows outside the span, and may then be cut into [pages](super::pages).
+//! The eager rows of a key form a span at the end of its sort order. Its outline has the sort key at which the span starts, and the
+//! totals of the earlier rows. A key is completed before a change that needs rows outside the span.
 //!
 //! The outline also has the accumulators of user-defined calls, which can continue only with rows at the end of the key. If frames
 //! end at the last row, the key is completed before a row changes their common result.
 //!
-//! Invariant: when the operator processes a partial key, all of its stored rows are within the limits.
+//! Invariant: when the operator processes a partial key, all of its stored rows are within the span.
 
 use std::ops::Range;
 
@@ -18,7 +17,6 @@ use weir_types::Result;
 use weir_types::graph::AggregateFunction;
 
 use super::Updating;
-use super::pages::has_pages;
 use crate::element::{Batch, RowOp};
 use crate::operator::{Operator, Progress};
 use crate::over::prefixes::Prefix;
@@ -32,12 +30,12 @@ use crate::sorted::{FRESH, Input, ROWS, ROWS_TABLE, RowLookup, Sorted};
 /// The index of the results of user-defined calls among the item tables.
 const RESULTS_TABLE: usize = 1;
 
-/// The outline of a key. A limit is absent if the key has no rows on disk at that end.
+/// The outline of a key.
 #[derive(Clone, Copy, Default)]
 struct Span<'a> {
+    /// The sort key at which the span starts, unless the key has no earlier rows.
     low: Option<&'a [u8]>,
-    high: Option<&'a [u8]>,
-    /// The encoded totals of the rows before `low`, if frames start at the first row. A key that lacks them must be completed.
+    /// The encoded totals of the rows before `low`. A key that lacks them must be completed.
     totals: Option<&'a [u8]>,
     /// Present with the totals if there are user-defined calls.
     accumulators: Option<&'a [u8]>,
@@ -46,19 +44,18 @@ struct Span<'a> {
 impl<'a> Span<'a> {
     fn of(outline: &'a Outline) -> Self {
         let bound = |index: usize| outline.bounds.get(index).and_then(Option::as_deref);
-        Self { low: bound(0), high: bound(1), totals: bound(2), accumulators: bound(3) }
+        Self { low: bound(0), totals: bound(1), accumulators: bound(2) }
     }
 
-    /// Returns the ranks of a key's stored rows that are within the limits.
+    /// Returns the ranks of a key's stored rows that are within the span.
     fn ranks(self, sorted: &Sorted, key: u32) -> Range<usize> {
         let start = self.low.map_or(0, |low| sorted.rank_by_sort_key(key, |row| row < low));
-        let end = self.high.map(|high| sorted.rank_by_sort_key(key, |row| row <= high));
-        start..end.unwrap_or(sorted.lists[key as usize].len())
+        start..sorted.lists[key as usize].len()
     }
 
-    /// Returns the number of stored rows between the ranks `read` and the nearest rows on disk, among `rows` stored rows.
-    fn margin(self, read: &Range<usize>, rows: usize) -> usize {
-        self.low.map_or(usize::MAX, |_| read.start).min(self.high.map_or(usize::MAX, |_| rows - read.end))
+    /// Returns the number of stored rows between the ranks `read` and the rows on disk.
+    fn margin(self, read: &Range<usize>) -> usize {
+        self.low.map_or(usize::MAX, |_| read.start)
     }
 }
 
@@ -87,7 +84,7 @@ impl Updating {
     pub(super) fn can_have_partial_keys(&self) -> bool {
         use AggregateFunction::{Count, FirstValue, Max, Min, Sum};
         if !self.reach.ends_with_last() {
-            return self.prefixes.is_some() || !self.reach.begins_with_first();
+            return self.prefixes.is_some();
         }
         // Rows can leave an average or a percentile unchanged together, although some of them alone would change it.
         let mut functions = self.calls.plan.calls.iter().map(|call| call.fold.function);
@@ -128,7 +125,7 @@ impl Updating {
         self.changing.identity().map(|identity| RowLookup::new(&self.sorted.plan, identity))
     }
 
-    /// Returns the ranks of the rows around the newest row of a key, or `None` if the key has no rows in memory or too few others.
+    /// Returns the ranks of the rows from shortly before the newest row of a key, or `None` if the key has no rows in memory or too few others.
     fn eager_ranks(&self, key: u32, store: &ItemStore) -> Option<Range<usize>> {
         let sorted = &self.sorted;
         let hash = sorted.keys.hash(key);
@@ -136,7 +133,7 @@ impl Updating {
         let newest = list.range(0..list.len()).max_by_key(|entry| sorted.rows.number(entry.row))?;
         let read = self.reach.read_after_prefix().around_row((sorted, &Input::default()), &list, newest);
         let spare = 1 + store.spare_rows(hash);
-        let ranks = read.start.saturating_sub(spare)..list.len().min(read.end + spare);
+        let ranks = read.start.saturating_sub(spare)..list.len();
         (store.outline(hash).is_some() || list.len() - ranks.len() >= ITEMIZED_ROWS_MIN).then_some(ranks)
     }
 
@@ -149,13 +146,13 @@ impl Updating {
         let span = outline.map(Span::of).unwrap_or_default();
         let within = span.ranks(sorted, key);
         let rows_of = |ranks: Range<usize>| list.range(ranks).map(|entry| entry.row).collect::<Vec<_>>();
-        let lacks_totals = outline.is_some() && self.prefixes.is_some() && span.totals.is_none();
+        let lacks_totals = outline.is_some() && span.totals.is_none();
         let mut index = IndexEntries::default();
         let is_usable = within.len() == list.len() && !lacks_totals;
         let Some(ranks) = is_usable.then(|| self.eager_ranks(key, store)).flatten() else {
             // A lookup has found a row outside the span, and the change that would have completed the key has not arrived yet.
             // The totals are dropped, because the distinct values of the newer rows may be missing from them.
-            let bounds = [span.low, span.high].map(|limit| limit.map(<[u8]>::to_vec)).into();
+            let bounds = vec![span.low.map(<[u8]>::to_vec)];
             return Ok(outline.map(|_| NextSpan { eager_rows: rows_of(within), bounds, index }));
         };
         let mut accumulators = None;
@@ -169,7 +166,6 @@ impl Updating {
         }
         let sort_key = |rank: usize| list.range(rank..rank + 1).next().map(|entry| sorted.sort_key(entry.row));
         let low = if ranks.start > 0 { sort_key(ranks.start) } else { span.low.map(<[u8]>::to_vec) };
-        let high = if ranks.end < list.len() { sort_key(ranks.end - 1) } else { span.high.map(<[u8]>::to_vec) };
         let eager_rows = rows_of(ranks.clone());
         let mut totals = None;
         if let Some(prefixes) = self.prefixes.as_mut().filter(|_| !lacks_accumulators) {
@@ -182,7 +178,7 @@ impl Updating {
             index = of_prefix.spill_values((&self.calls, sorted), &eager_rows, 1 + store.spare_rows(hash))?;
             totals = Some(of_prefix.encode());
         }
-        Ok(Some(NextSpan { eager_rows, bounds: vec![low, high, totals, accumulators], index }))
+        Ok(Some(NextSpan { eager_rows, bounds: vec![low, totals, accumulators], index }))
     }
 }
 
@@ -206,9 +202,6 @@ impl PartialKeys for Updating {
             return Ok(());
         }
         let input = Input::new(&self.sorted.plan, batch, self.range)?;
-        let is_paged = |row: &usize| requests.outline(ROWS_TABLE, input.hashes[*row]).is_some_and(has_pages);
-        let (paged_rows, rows): (Vec<usize>, Vec<usize>) = rows.into_iter().partition(is_paged);
-        self.request_pages(batch, &input, &paged_rows, requests)?;
         let upserts = self.changing.upserts();
         if let Some(lookup) = self.lookup() {
             let items = lookup.removed_items(batch, &rows, upserts)?;
@@ -216,7 +209,7 @@ impl PartialKeys for Updating {
         }
         let Self { sorted, changing, prefixes, calls, reach, user, .. } = self;
         let sorted = &*sorted;
-        let arguments = if prefixes.is_some() { ValueArguments::of_batch(calls, batch)? } else { None };
+        let arguments = ValueArguments::of_batch(calls, batch)?;
         let mut forecasts = HashMap::new();
         let mut requested = HashSet::new();
         let mut removed_slots = HashSet::new();
@@ -229,8 +222,7 @@ impl PartialKeys for Updating {
             let key = sorted.keys.find(hash, &input.keys, row);
             if let Some(key) = key.filter(|key| !forecasts.contains_key(key)) {
                 let list = sorted.lists[key as usize].ranked();
-                let has_totals = prefixes.is_none() || span.totals.is_some();
-                let is_usable = has_totals && span.ranks(sorted, key).len() == list.len();
+                let is_usable = span.totals.is_some() && span.ranks(sorted, key).len() == list.len();
                 // Lookups may have loaded all earlier rows. The completion then restores none, and would not discard their totals.
                 let lacking = prefixes.as_mut().filter(|all| is_usable && !all.contains(key));
                 if let Some((prefixes, totals)) = lacking.zip(span.totals) {
@@ -252,7 +244,7 @@ impl PartialKeys for Updating {
                     let removed = removed.inspect(|_| forecast.removed += 1).map(|slot| sorted.entry(slot));
                     for entry in removed.chain(adds.then(|| input.entry(row, FRESH | row as u32))) {
                         let read = reach.read_after_prefix().around_row((sorted, &input), &forecast.list, entry);
-                        forecast.margin = forecast.margin.min(span.margin(&read, forecast.list.len()));
+                        forecast.margin = forecast.margin.min(span.margin(&read));
                     }
                     forecast.added.extend(adds.then_some(row as u32));
                     let last = sorted.lists[key as usize].last();
@@ -306,10 +298,6 @@ impl PartialKeys for Updating {
             let hash = self.sorted.keys.hash(key);
             if store.outline(hash).is_none() && stores.iter().any(|store| store.outline(hash).is_some()) {
                 // The key is being completed, and the results of its rows are still on disk.
-                continue;
-            }
-            if store.outline(hash).map_or(store.was_completed(hash) && self.can_have_pages(), has_pages) {
-                self.cut_pages(key, store, &mut eager)?;
                 continue;
             }
             let Some(span) = self.next_span(key, store)? else { continue };

@@ -11,7 +11,9 @@ use crate::element::Batch;
 use crate::over::compared::{Change, Compared};
 use crate::over::prefixes::Prefix;
 use crate::over::span_totals::stored_arguments;
-use crate::sorted::Input;
+use crate::sorted::cursor::Cursor;
+use crate::sorted::list::Ranked;
+use crate::sorted::{Input, Sorted};
 
 impl Updating {
     /// Returns whether prefixes save work for the calls of `spec`.
@@ -29,6 +31,14 @@ impl Updating {
     pub(super) fn compare_key(&mut self, compared: &mut Compared, changes: &[Change], is_refresh: bool) -> Result<()> {
         let Some(first) = changes.first() else { return Ok(()) };
         let Some(prefixes) = &mut self.prefixes else {
+            let no_input = Input::default();
+            let mut rows = Cursor::new(&mut self.sorted, self.changing.identity_mut(), &no_input, first.key);
+            for change in changes {
+                let read = |sorted: &Sorted, list: &Ranked<'_>| {
+                    self.reach.read().around_row((sorted, &no_input), list, change.entry)
+                };
+                rows.load_around(change.entry, read)?;
+            }
             compared.add(&self.sorted, self.reach, changes, 0);
             return Ok(());
         };

@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use weir_types::Result;
+use weir_types::{Error, Result};
 
 use super::index::LoadedIndex;
 use super::records::Records;
-use super::run::{Address, Change, ItemRunWriter, Record};
+use super::run::{Address, Change, ItemRunWriter, Placement, Record};
 use super::{EagerRows, Item, ItemStore, ItemTable, Outline};
 use crate::spill::disk::SpillDisk;
 use crate::spill::run::{Expected, Stamp};
@@ -26,6 +26,10 @@ pub(in crate::spill) struct ItemEviction<'s> {
     chunk_bytes: usize,
     /// The unwritten rows of the current key.
     rows: Records,
+    /// The unwritten copies of the current key's ordered rows.
+    copies: Records,
+    /// A buffer for the key of an ordered row.
+    position: Vec<u8>,
     /// The records that were loaded, and the index of the first one that has not been compared with `rows`.
     loaded: Records,
     next_loaded: usize,
@@ -62,16 +66,35 @@ impl<'s> ItemEviction<'s> {
         limits: Limits,
     ) -> Self {
         let mut loaded = std::mem::take(&mut store.loaded_records);
+        if let Some((loader, eager)) = store.loader.as_ref().zip(eager.as_ref()) {
+            let whole_keys =
+                store.partial.extract_if(|hash, _| !eager.bounds.contains_key(hash) || !loader.has_key(*hash));
+            store.completed.extend(whole_keys.map(|(hash, key)| (hash, key.outline)));
+            loaded = loader.reset();
+        }
         loaded.keep_first_versions();
         store.loaded = HashSet::new();
         store.loaded_index = LoadedIndex::default();
         let indexes = eager.iter().flat_map(|eager| eager.index.values());
         let entries: usize = indexes.map(|entries| entries.iter().count()).sum();
-        let keys = rows + entries + loaded.len() + store.completed.len();
+        let only_scanned = eager.as_ref().filter(|eager| eager.order.as_ref().is_some_and(|order| !order.has_lookups));
+        let described = eager.as_ref().map_or(0, |eager| eager.bounds.len());
+        let items = if only_scanned.is_some() { 0 } else { rows + entries + loaded.len() };
+        let keys = items + described + store.completed.len();
         let expected = Expected { keys, memory: limits.index };
         let output = Output { disk, stamp, expected, writer: None, largest_key_bytes: 0, bytes: 0 };
         let chunk_bytes = limits.load.saturating_mul(CHUNK_LOADS);
-        Self { store, eager, output, chunk_bytes, rows: Records::default(), loaded, next_loaded: 0 }
+        Self {
+            store,
+            eager,
+            output,
+            chunk_bytes,
+            rows: Records::default(),
+            copies: Records::default(),
+            position: Vec::new(),
+            loaded,
+            next_loaded: 0,
+        }
     }
 
     pub(in crate::spill) fn spec(&self) -> &ItemTable {
@@ -86,7 +109,7 @@ impl<'s> ItemEviction<'s> {
         let loaded = (self.next_loaded..).map_while(|index| self.loaded.get(index));
         loaded.take_while(|record| record.address.hash == hash).for_each(|record| remaining.remove(record));
         if remaining.rows() == 0 && remaining.all.bytes > 0 {
-            self.store.completed.extend(self.store.partial.remove(&hash).map(|key| (hash, key.outline)));
+            self.store.discard(hash);
         }
     }
 
@@ -119,15 +142,30 @@ impl<'s> ItemEviction<'s> {
         if eager.slots.contains(&slot) { Some(Item::EAGER) } else { eager.items.get(&slot).copied() }
     }
 
-    /// Adds a row to the current key.
+    /// Adds the row in `slot` to the current key.
     pub(in crate::spill) fn add_row(
         &mut self,
         (hash, item): (u64, Item),
+        slot: u32,
         [identity, values]: [&[u8]; 2],
         outline: &mut Outline,
     ) -> Result<()> {
         let record = Record::new(Address { hash, item }, Stamp::default(), identity, Change::Row(values));
-        self.add_record(record, outline)
+        let Some(order) = self.eager.as_ref().and_then(|eager| eager.order.as_ref()) else {
+            return self.add_record(record, outline);
+        };
+        identity.clone_into(&mut outline.sample);
+        let mut key = std::mem::take(&mut self.position);
+        key.clear();
+        (order.write_position)(slot, &mut key);
+        let position_bytes = key.len().saturating_sub(size_of::<Item>());
+        key.extend_from_slice(identity);
+        let (head, rest) = key.split_first_chunk().ok_or_else(|| Error::internal("a row's position is too short"))?;
+        let address = Address { hash, item: Item(u64::from_be_bytes(*head)) };
+        let placement = Some(Placement { position_bytes, twin: order.has_lookups.then(|| item.of_copies()) });
+        self.add_record(Record { address, identity: rest, placement, ..record }, outline)?;
+        self.position = key;
+        Ok(())
     }
 
     /// Adds the new index entries of the current key.
@@ -174,16 +212,22 @@ impl<'s> ItemEviction<'s> {
                 outline.remove(loaded);
                 self.store.garbage_bytes += loaded.bytes();
                 if row.is_none() {
-                    let tombstone = Record { change: Change::Delete, ..loaded };
+                    let tombstone = Record { change: Change::Delete, is_first: false, ..loaded };
                     self.store.garbage_bytes += tombstone.bytes();
+                    tombstone.twin().inspect(|copy| self.copies.push(*copy));
                     self.output.push(tombstone)?;
                 }
             }
             if let Some(row) = row {
                 outline.add(row);
-                self.output.push(Record { is_first: loaded.is_none(), ..row })?;
+                let row = Record { is_first: loaded.is_none(), ..row };
+                row.twin().inspect(|copy| self.copies.push(*copy));
+                self.output.push(row)?;
             }
         }
+        self.copies.keep_first_versions();
+        self.copies.iter().try_for_each(|copy| self.output.push(copy))?;
+        self.copies.clear();
         self.rows.clear();
         self.output.largest_key_bytes = self.output.largest_key_bytes.max(outline.all.bytes);
         Ok(())

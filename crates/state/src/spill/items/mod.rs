@@ -4,7 +4,7 @@
 //! key with many rows in an [`ItemTable`] is evicted, those rows go to the table's [`ItemStore`], and the key's entry in
 //! the [ordinary runs](super::key_run) has only their [`Outline`]. Loading that entry makes the key *partial*: the operator
 //! has the other tables of the key, and asks for items as it needs them. It can also ask for all remaining rows, which
-//! *completes* the key.
+//! *completes* the key. The rows of an *ordered* table are not requested in advance: the operator [loads](loader) them itself.
 //!
 //! Invariants:
 //!
@@ -14,6 +14,7 @@
 
 mod eviction;
 mod index;
+mod loader;
 mod merge;
 mod outline;
 mod records;
@@ -25,14 +26,16 @@ use hashbrown::{HashMap, HashSet};
 use weir_types::Result;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::rows::Table;
 use super::run::{SpillRun, Stamp};
 use crate::tables::keys::KeyValue;
 pub(super) use eviction::ItemEviction;
 use index::LoadedIndex;
 pub use index::{IndexEntries, IndexEntry};
+pub use loader::{LoadCounts, OUTLINED_KEYS, RowLoader, RowOrder, WritePosition};
 pub use merge::{ItemMerge, MergedItems};
 pub use outline::{Bounds, Outline};
-pub(super) use outline::{outlined_bytes, read_outlines};
+pub(super) use outline::{OutlinedBytes, read_outlines};
 use records::Records;
 use run::find_records;
 pub(super) use run::{Address, Change, ItemReader, Record};
@@ -67,6 +70,11 @@ impl Item {
         });
         Self(hash.max(1))
     }
+
+    /// Returns the item that has the copies of ordered rows. Its first bit keeps them apart from the positions.
+    fn of_copies(self) -> Self {
+        Self(self.0 | 1 << 63)
+    }
 }
 
 /// A state table whose large keys are spilled by item.
@@ -93,12 +101,17 @@ pub struct EagerRows {
     pub items: HashMap<u32, Item>,
     /// The new index entries of the keys in `bounds`.
     pub index: HashMap<u64, IndexEntries>,
+    /// Present if the table is ordered. Each key in `bounds` then has one bound, which describes its rows. A partial key that is
+    /// omitted has all of its rows in memory.
+    pub order: Option<RowOrder>,
 }
 
 /// The spilled items of one table, and the keys that the operator has in part.
 #[derive(Debug)]
 pub struct ItemStore {
     spec: ItemTable,
+    /// Present if the table is ordered.
+    loader: Option<RowLoader>,
     /// The runs, oldest first.
     runs: Vec<SpillRun>,
     partial: HashMap<u64, PartialKey>,
@@ -123,9 +136,10 @@ struct PartialKey {
 }
 
 impl ItemStore {
-    pub(super) fn new(spec: ItemTable) -> Self {
+    pub(super) fn new(spec: ItemTable, loader: Option<RowLoader>) -> Self {
         Self {
             spec,
+            loader,
             runs: Vec::new(),
             partial: HashMap::new(),
             completed: HashMap::new(),
@@ -136,6 +150,21 @@ impl ItemStore {
             garbage_bytes: 0,
             lives_from: Stamp::default(),
         }
+    }
+
+    /// Returns a store of the same table without rows.
+    pub(super) fn emptied(&self) -> Self {
+        self.loader.iter().for_each(|loader| drop(loader.reset()));
+        Self::new(self.spec.clone(), self.loader.clone())
+    }
+
+    pub(super) fn is_ordered(&self) -> bool {
+        self.loader.is_some()
+    }
+
+    /// Lets the loader read the current runs, whose rows belong to `table`.
+    pub(super) fn publish_runs(&self, table: &Table) {
+        self.loader.iter().for_each(|loader| loader.set_runs(table, &self.runs));
     }
 
     /// Returns the description of the table.
@@ -159,12 +188,7 @@ impl ItemStore {
         self.partial.iter().map(|(hash, key)| (*hash, &key.outline))
     }
 
-    /// Returns whether a key has been completed since the last eviction.
-    pub fn was_completed(&self, hash: u64) -> bool {
-        self.completed.contains_key(&hash)
-    }
-
-    /// Returns the hashes for which [`ItemStore::was_completed`] holds, in no particular order.
+    /// Returns the hashes of the keys that have been completed since the last eviction, in no particular order.
     pub fn completed_hashes(&self) -> impl Iterator<Item = u64> {
         self.completed.keys().copied()
     }
@@ -208,7 +232,8 @@ impl ItemStore {
 
     /// Records that the operator has received the other tables of a key.
     pub(super) fn add_partial(&mut self, hash: u64, outline: Outline) {
-        let lacks_eager_rows = !outline.bounds.is_empty() && self.may_lack(hash, Item::EAGER);
+        self.loader.iter().for_each(|loader| loader.add_key(hash, outline.since));
+        let lacks_eager_rows = !self.is_ordered() && !outline.bounds.is_empty() && self.may_lack(hash, Item::EAGER);
         self.partial.insert(hash, PartialKey { outline, lacks_eager_rows });
     }
 
@@ -271,6 +296,11 @@ impl ItemStore {
         Ok(found)
     }
 
+    /// Declares a partial key complete without loading its other rows, which become obsolete.
+    pub(super) fn discard(&mut self, hash: u64) {
+        self.completed.extend(self.partial.remove(&hash).map(|key| (hash, key.outline)));
+    }
+
     /// Declares a partial key complete, and returns a reader of the rows that the operator lacks. Blocks.
     pub(super) fn complete(&mut self, hash: u64) -> Result<Option<RemainingRows>> {
         let Some(PartialKey { outline, .. }) = self.partial.remove(&hash) else { return Ok(None) };
@@ -287,7 +317,7 @@ impl ItemStore {
         mut show: impl FnMut(Record<'_>) -> Result<bool>,
     ) -> Result<bool> {
         rows.reader.read_through(rows.hash, |record| {
-            let is_valid = record.address.hash == rows.hash && record.stamp >= rows.since;
+            let is_valid = record.address.hash == rows.hash && record.stamp >= rows.since && !record.is_copy();
             let is_lacking =
                 is_valid && matches!(record.change, Change::Row(_)) && !self.loaded.contains(&record.address);
             if is_lacking { show(record) } else { Ok(true) }
@@ -322,7 +352,8 @@ impl ItemStore {
     /// Returns the memory that an eviction frees.
     pub(super) fn resident_bytes(&self) -> usize {
         let keys = self.partial.allocation_size() + self.completed.allocation_size();
-        keys + self.loaded.allocation_size() + self.loaded_records.memory() + self.loaded_index.memory()
+        let of_loader = self.loader.as_ref().map_or(0, RowLoader::resident_bytes);
+        keys + of_loader + self.loaded.allocation_size() + self.loaded_records.memory() + self.loaded_index.memory()
     }
 
     /// Shrinks the filters and indexes until all of them fit in `bytes_max`.

@@ -1,19 +1,23 @@
 //! The summaries that a key's entry has of the tables that are spilled by item.
 //!
 //! ```text
-//! outlines     total bytes, repeated: table number, since, all, recent, spare rows, number of bounds, bounds
+//! outlines     total bytes, bytes of a visit, repeated: outline
+//! outline      table number, since, all, recent, spare rows, number of bounds, bounds, length, sample
 //! all, recent  since, rows, bytes
 //! bound        0, or 1, length, bytes
 //! ```
 
 use weir_types::{Error, Result};
 
-use super::run::{Change, Record};
+use super::Item;
+use super::run::{Address, Change, Record};
 use crate::spill::run::Stamp;
 use crate::tables::varint::{Reader, put};
 
 /// The memory that an operator needs to find and order a row, in addition to its values.
 const ROW_OVERHEAD_BYTES: u64 = 96;
+/// The number of ordered rows that a change of their key is assumed to load.
+const VISITED_ROWS: usize = 128;
 
 /// The limits of a key's eager rows, in an encoding that the operator defines.
 pub type Bounds = Vec<Option<Vec<u8>>>;
@@ -48,12 +52,14 @@ pub struct Outline {
     pub(in crate::spill) spare_rows: usize,
     /// See [`super::EagerRows::bounds`].
     pub bounds: Bounds,
+    /// The identifying columns of any row if the table is ordered. The operator learns the key from them.
+    pub(super) sample: Vec<u8>,
 }
 
 impl Outline {
     /// Creates the outline of a key that has no records yet.
     pub(super) fn new(since: Stamp, spare_rows: usize, bounds: Bounds) -> Self {
-        Self { since, all: Tally::new(since), recent: Tally::new(since), spare_rows, bounds }
+        Self { since, all: Tally::new(since), recent: Tally::new(since), spare_rows, bounds, sample: Vec::new() }
     }
 
     /// Counts a record that is written now.
@@ -89,14 +95,29 @@ impl Outline {
         self.all.bytes + self.all.rows as u64 * (ROW_OVERHEAD_BYTES + (columns * size_of::<i64>()) as u64)
     }
 
+    /// Returns the key's row of the table [`super::OUTLINED_KEYS`], whose values are encoded into `buffer`.
+    pub(in crate::spill) fn key_record<'a>(&'a self, hash: u64, buffer: &'a mut Vec<u8>) -> Record<'a> {
+        let description = self.bounds.first().and_then(Option::as_deref).unwrap_or_default();
+        let no_nulls = 0;
+        *buffer = vec![no_nulls];
+        put(buffer, description.len() as u64);
+        buffer.extend_from_slice(description);
+        Record::new(Address { hash, item: Item::EAGER }, self.since, &self.sample, Change::Row(buffer))
+    }
+
+    fn visit_bytes(&self) -> u64 {
+        if self.sample.is_empty() { 0 } else { self.all.bytes / self.all.rows.div_ceil(VISITED_ROWS).max(1) as u64 }
+    }
+
     /// Encodes the outlines of one key, each with the number of its table.
     pub(in crate::spill) fn write_all(outlines: &[(usize, Self)], into: &mut Vec<u8>) {
         if outlines.is_empty() {
             return;
         }
         put(into, outlines.iter().map(|(_, outline)| outline.all.bytes).sum());
+        put(into, outlines.iter().map(|(_, outline)| outline.visit_bytes()).sum());
         for (table, outline) in outlines {
-            let Self { since, all, recent, spare_rows, bounds } = outline;
+            let Self { since, all, recent, spare_rows, bounds, sample } = outline;
             let [all, recent] = [all, recent].map(|tally| [tally.since.0, tally.rows as u64, tally.bytes]);
             let sizes = [*spare_rows as u64, bounds.len() as u64];
             for number in [*table as u64, since.0].into_iter().chain(all).chain(recent).chain(sizes) {
@@ -109,6 +130,8 @@ impl Outline {
                     into.extend_from_slice(bound);
                 }
             }
+            put(into, sample.len() as u64);
+            into.extend_from_slice(sample);
         }
     }
 
@@ -121,20 +144,31 @@ impl Outline {
         let count = bytes.number()?;
         let bound = |_| if bytes.number()? == 0 { Some(None) } else { Some(Some(bytes.counted()?.to_vec())) };
         let bounds = (0..count).map(bound).collect::<Option<_>>()?;
-        Some((table, Self { since, all, recent, spare_rows, bounds }))
+        Some((table, Self { since, all, recent, spare_rows, bounds, sample: bytes.counted()?.to_vec() }))
     }
 }
 
-/// Returns the total size of the rows that encoded outlines describe.
-pub(in crate::spill) fn outlined_bytes(encoded: &[u8]) -> u64 {
-    Reader(encoded).number().unwrap_or(0)
+/// The size of the rows that some outlines describe.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::spill) struct OutlinedBytes {
+    pub(in crate::spill) total: u64,
+    /// The part that the operator will probably load without requesting it.
+    pub(in crate::spill) visited: u64,
+}
+
+impl OutlinedBytes {
+    pub(in crate::spill) fn add(&mut self, encoded: &[u8]) {
+        let mut bytes = Reader(encoded);
+        self.total += bytes.number().unwrap_or(0);
+        self.visited += bytes.number().unwrap_or(0);
+    }
 }
 
 /// Decodes the outlines of one key, each with the number of its table.
 pub(in crate::spill) fn read_outlines(encoded: &[u8]) -> Result<Vec<(usize, Outline)>> {
     let mut bytes = Reader(encoded);
     let mut outlines = Vec::new();
-    bytes.number();
+    let _sizes = [bytes.number(), bytes.number()];
     while !bytes.0.is_empty() {
         outlines
             .push(Outline::read(&mut bytes).ok_or_else(|| Error::internal("a spilled key has a malformed outline"))?);

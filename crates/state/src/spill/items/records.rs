@@ -1,6 +1,6 @@
 //! A list of item records in memory.
 
-use super::run::{Address, Change, Record};
+use super::run::{Address, Change, Placement, Record};
 use crate::spill::run::Stamp;
 
 /// Records whose bytes share one buffer.
@@ -19,6 +19,8 @@ struct Span {
     values_start: usize,
     end: usize,
     kind: Kind,
+    is_first: bool,
+    placement: Option<Placement>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +42,8 @@ impl Records {
             Change::Delete | Change::Clear => Kind::Tombstone,
             Change::Entry(_) => Kind::Entry,
         };
-        self.spans.push(Span { address: record.address, stamp: record.stamp, start, values_start, end, kind });
+        let Record { address, stamp, is_first, placement, .. } = record;
+        self.spans.push(Span { address, stamp, start, values_start, end, kind, is_first, placement });
     }
 
     pub(super) fn len(&self) -> usize {
@@ -73,13 +76,13 @@ impl Records {
     }
 
     pub(super) fn get(&self, index: usize) -> Option<Record<'_>> {
-        let Span { address, stamp, start, values_start, end, kind } = *self.spans.get(index)?;
+        let Span { address, stamp, start, values_start, end, kind, is_first, placement } = *self.spans.get(index)?;
         let change = match kind {
             Kind::Row => Change::Row(&self.bytes[values_start..end]),
             Kind::Tombstone => Change::Delete,
             Kind::Entry => Change::Entry(&self.bytes[values_start..end]),
         };
-        Some(Record::new(address, stamp, &self.bytes[start..values_start], change))
+        Some(Record { address, stamp, identity: &self.bytes[start..values_start], change, is_first, placement })
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Record<'_>> {

@@ -1,11 +1,13 @@
 //! The runs of items: one record per row, in the order of key hash, item and identity.
 //!
 //! ```text
-//! key     hash: 8 bytes, item: 8 bytes, identity
-//! value   stamp · 8 + is first · 4 + kind, values
+//! key        hash: 8 bytes, item: 8 bytes, identity
+//! value      stamp · 16 + is ordered · 8 + is first · 4 + kind, placement if it is ordered, values
+//! placement  position bytes · 2 + has twin, item of the twin: 8 bytes
 //! ```
 //!
-//! The identity has the columns that identify a row in snapshots, so that a deleted row can get a tombstone there.
+//! The identity has the columns that identify a row in snapshots, so that a deleted row can get a tombstone there. The first eight
+//! bytes of the position of an [ordered](super::loader) row are its item, and the others precede its identity.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -63,6 +65,28 @@ pub(in crate::spill) enum Change<'a> {
     Entry(&'a [u8]),
 }
 
+/// The further parts of a record of an ordered table.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Placement {
+    /// The number of leading bytes of the identity that belong to the position.
+    pub(super) position_bytes: usize,
+    /// The item of the row's other record, if it is stored both by position and by its lookup columns.
+    pub(super) twin: Option<Item>,
+}
+
+impl Placement {
+    fn read(bytes: &mut Reader<'_>) -> Option<Self> {
+        let flags = bytes.number()?;
+        let twin = if flags & 1 == 0 { None } else { Some(Item(bytes.word()?)) };
+        Some(Self { position_bytes: (flags >> 1) as usize, twin })
+    }
+
+    fn write(self, into: &mut Vec<u8>) {
+        put(into, (self.position_bytes as u64) << 1 | u64::from(self.twin.is_some()));
+        into.extend(self.twin.iter().flat_map(|twin| twin.0.to_le_bytes()));
+    }
+}
+
 /// A row as of one eviction.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::spill) struct Record<'a> {
@@ -72,23 +96,53 @@ pub(in crate::spill) struct Record<'a> {
     pub(in crate::spill) change: Change<'a>,
     /// Whether the item is known to lack the row in the older runs. A tombstone then hides nothing there.
     pub(super) is_first: bool,
+    pub(super) placement: Option<Placement>,
 }
 
 impl<'a> Record<'a> {
     pub(super) fn new(address: Address, stamp: Stamp, identity: &'a [u8], change: Change<'a>) -> Self {
-        Self { address, stamp, identity, change, is_first: false }
+        Self { address, stamp, identity, change, is_first: false, placement: None }
     }
 
     pub(super) fn clearing(hash: u64, stamp: Stamp) -> Self {
         Self::new(Address { hash, item: Item::EAGER }, stamp, &[], Change::Clear)
     }
 
+    /// Returns whether the record is the copy of an ordered row, which only lookups read.
+    pub(in crate::spill) fn is_copy(&self) -> bool {
+        self.placement.is_some() && self.address.item == self.address.item.of_copies()
+    }
+
+    /// Returns the copy of an ordered row, or the row of a copy.
+    pub(super) fn twin(self) -> Option<Self> {
+        let placement = self.placement?;
+        let address = Address { item: placement.twin?, ..self.address };
+        Some(Self { address, placement: Some(Placement { twin: Some(self.address.item), ..placement }), ..self })
+    }
+
+    /// Overwrites `position` with that of an ordered row.
+    pub(super) fn write_position(&self, position: &mut Vec<u8>) {
+        position.clear();
+        position.extend(self.address.item.0.to_be_bytes());
+        position.extend_from_slice(&self.identity[..self.position_bytes()]);
+    }
+
+    fn position_bytes(&self) -> usize {
+        self.placement.map_or(0, |placement| placement.position_bytes.min(self.identity.len()))
+    }
+
+    /// Returns the encoded columns that identify the row in snapshots.
+    pub(in crate::spill) fn identifying_columns(&self) -> &'a [u8] {
+        &self.identity[self.position_bytes()..]
+    }
+
     #[inline]
-    fn decode(stored: Entry<'a>) -> Option<Self> {
+    pub(super) fn decode(stored: Entry<'a>) -> Option<Self> {
         let (address, identity) = stored.key.split_first_chunk()?;
         let address = Address::from_bytes(*address);
         let mut value = Reader(stored.value);
         let flags = value.number()?;
+        let placement = if flags & 8 == 0 { None } else { Some(Placement::read(&mut value)?) };
         let values = value.0;
         let change = match flags & 3 {
             0 => Change::Row(values),
@@ -96,7 +150,7 @@ impl<'a> Record<'a> {
             2 => Change::Clear,
             _ => Change::Entry(values),
         };
-        Some(Self { address, stamp: Stamp(flags >> 3), identity, change, is_first: flags & 4 != 0 })
+        Some(Self { address, stamp: Stamp(flags >> 4), identity, change, is_first: flags & 4 != 0, placement })
     }
 
     fn encode_key(&self, key: &mut Vec<u8>) {
@@ -111,7 +165,8 @@ impl<'a> Record<'a> {
             Change::Clear => 2,
             Change::Entry(_) => 3,
         };
-        put(value, self.stamp.0 << 3 | u64::from(self.is_first) << 2 | kind);
+        put(value, self.stamp.0 << 4 | u64::from(self.placement.is_some()) << 3 | u64::from(self.is_first) << 2 | kind);
+        self.placement.inspect(|placement| placement.write(value));
         value.extend_from_slice(self.values());
     }
 
@@ -120,9 +175,14 @@ impl<'a> Record<'a> {
         if let Change::Row(values) | Change::Entry(values) = self.change { values } else { &[] }
     }
 
-    /// Returns the approximate size of the record in a run.
+    /// Returns the approximate size of the record in a run. A copy counts as a part of its row.
     pub(in crate::spill) fn bytes(&self) -> u64 {
-        (RECORD_BYTES + self.identity.len() + self.values().len()) as u64
+        let bytes = (RECORD_BYTES + self.identity.len() + self.values().len()) as u64;
+        match self.placement.and_then(|placement| placement.twin) {
+            None => bytes,
+            Some(_) if self.is_copy() => 0,
+            Some(_) => 2 * (bytes + size_of::<Item>() as u64),
+        }
     }
 
     /// Compares the positions of two records in a run.
@@ -153,8 +213,11 @@ impl ItemRunWriter {
     }
 
     pub(super) fn push(&mut self, record: Record<'_>) -> Result<()> {
-        if self.last.replace(record.address) != Some(record.address) {
-            self.run.add_to_filter(record.address.filter_hash());
+        // A scan needs to know only whether a run has ordered rows of its key.
+        let is_scanned = record.placement.is_some() && !record.is_copy();
+        let filtered = if is_scanned { Address { item: Item::EAGER, ..record.address } } else { record.address };
+        if self.last.replace(filtered) != Some(filtered) {
+            self.run.add_to_filter(filtered.filter_hash());
         }
         if matches!(record.change, Change::Row(_)) {
             self.run.add_expiring(record.stamp);

@@ -12,7 +12,7 @@ use weir_types::{Code, Error, Result};
 use super::{Limits, SpilledTables, for_scan};
 use crate::snapshot::horizon::Horizon;
 use crate::snapshot::restore::RestoredRows;
-use crate::spill::items::outlined_bytes;
+use crate::spill::items::{ItemStore, OutlinedBytes};
 use crate::spill::key_run::{ENTRY_BYTES, Entry};
 use crate::spill::merge::visit;
 use crate::spill::rows::{Decoder, Table, restore_order};
@@ -66,7 +66,7 @@ struct LoadedEntries {
     entries: Vec<LoadedEntry>,
     rows: Vec<u8>,
     /// The size of the items that the entries outline.
-    item_bytes: usize,
+    item_bytes: OutlinedBytes,
 }
 
 /// An entry whose rows and outlines are ranges of [`LoadedEntries::rows`].
@@ -224,7 +224,7 @@ impl SpilledTables {
     }
 
     /// Loads some of the keys that are due after `after_ms` and no later than `until_ms`. Earlier timers have already
-    /// been handled. If the layout defers rows, keys may be left partial, and no more are loaded than would fit as a whole. Blocks.
+    /// been handled. If the layout defers rows or a table is ordered, keys may be left partial, and no more are loaded than would fit as a whole. Blocks.
     ///
     /// # Errors
     /// Same as [`SpilledTables::load`].
@@ -248,7 +248,8 @@ impl SpilledTables {
         let hashes: Vec<u64> = self.due.iter().rev().copied().collect();
         let mut loaded = Loaded::default();
         let is_due = |due_ms: Option<i64>| due_ms.is_some_and(|due_ms| due_ms <= until_ms);
-        let extent = if self.layout.defers { Extent::WithoutItems } else { Extent::AllRows };
+        let stays_partial = self.layout.defers || self.items.iter().any(ItemStore::is_ordered);
+        let extent = if stays_partial { Extent::WithoutItems } else { Extent::AllRows };
         match self.find_some(&hashes, Extent::AllRows, limits, &mut loaded)? {
             Lookup::Complete { keys, mut found } => {
                 self.due.truncate(hashes.len() - keys);
@@ -360,9 +361,12 @@ impl SpilledTables {
         loaded.row_bytes = found.rows.len() as u64;
         self.replaced.extend(found.entries.iter().map(|entry| entry.hash));
         self.replaced_bytes += (found.rows.len() + found.entries.len() * ENTRY_BYTES) as u64;
+        let mut outlined = Vec::new();
         for entry in found.entries.iter().filter(|entry| !entry.outlines.is_empty()) {
             self.add_outlines(entry.hash, &found.rows[entry.outlines.clone()], extent, limits)?;
+            outlined.extend((extent == Extent::WithoutItems).then_some(entry.hash));
         }
+        self.add_outlined_keys(&outlined, &mut loaded)?;
         if self.loading.is_some() { Ok(loaded) } else { self.continue_completions(limits, loaded) }
     }
 }
@@ -374,12 +378,13 @@ impl LoadedEntries {
             self.rows.len() - bytes.len()..self.rows.len()
         });
         self.entries.push(LoadedEntry { hash: entry.hash, due_ms: entry.due_ms, rows, outlines });
-        self.item_bytes += outlined_bytes(entry.outlines) as usize;
+        self.item_bytes.add(entry.outlines);
     }
 
     /// Returns the size of all rows that these entries make the operator receive.
     fn bytes(&self, extent: Extent) -> usize {
-        self.rows.len() + if extent == Extent::AllRows { self.item_bytes } else { 0 }
+        self.rows.len()
+            + if extent == Extent::AllRows { self.item_bytes.total } else { self.item_bytes.visited } as usize
     }
 }
 

@@ -6,7 +6,9 @@ use weir_types::{Error, Result};
 
 use super::load::{Extent, Loaded, key_too_large};
 use super::{Limits, SpilledTables};
-use crate::spill::items::{Item, ItemMerge, ItemStore, ItemTable, MergedItems, RemainingRows, read_outlines};
+use crate::spill::items::{
+    Item, ItemMerge, ItemStore, ItemTable, MergedItems, RemainingRows, RowLoader, read_outlines,
+};
 use crate::spill::merge::Merged;
 use crate::spill::rows::Decoder;
 use crate::spill::run::Stamp;
@@ -37,7 +39,14 @@ impl SpilledTables {
     /// Spills the large keys of `tables` by item. The layout must not append rows.
     #[must_use]
     pub fn with_item_tables(self, tables: impl IntoIterator<Item = ItemTable>) -> Self {
-        Self { items: tables.into_iter().map(ItemStore::new).collect(), ..self }
+        Self { items: tables.into_iter().map(|table| ItemStore::new(table, None)).collect(), ..self }
+    }
+
+    /// Spills the large keys of a further table in their order, and lets `loader` read them.
+    #[must_use]
+    pub fn with_ordered_table(mut self, table: ItemTable, loader: RowLoader) -> Self {
+        self.items.push(ItemStore::new(table, Some(loader)));
+        self
     }
 
     /// Returns the stores of the tables that were passed to [`SpilledTables::with_item_tables`].
@@ -60,12 +69,33 @@ impl SpilledTables {
         let outlines = read_outlines(encoded)?;
         let columns = |table: usize| self.tables.get(table).map_or(0, |table| table.schema.fields().len());
         let memory: u64 = outlines.iter().map(|(table, outline)| outline.memory_bytes(columns(*table))).sum();
-        // A restore needs each key as a whole. A key that may not fit must fail now, while its snapshots still do.
-        let is_completed = extent == Extent::AllRows || memory > limits.key as u64;
+        // If a restore needs each key as a whole, a key that may not fit must fail now, while its snapshots still do.
+        let is_completed = extent == Extent::AllRows || (!self.layout.has_unbounded_keys && memory > limits.key as u64);
         for (table, outline) in outlines {
             let store = self.store_of_table(table)?;
             self.items[store].add_partial(hash, outline);
             self.completions.queued.extend(is_completed.then_some((store, hash)));
+        }
+        Ok(())
+    }
+
+    /// Drops the items of a partial key that have not been loaded. The key is then complete.
+    pub fn discard_items(&mut self, hash: u64) {
+        self.items.iter_mut().for_each(|items| items.discard(hash));
+    }
+
+    /// Adds those of the keys with these `hashes` to `loaded` that have ordered rows on disk.
+    pub(super) fn add_outlined_keys(&self, hashes: &[u64], loaded: &mut Loaded) -> Result<()> {
+        for (store, items) in
+            self.items.iter().enumerate().filter(|(_, items)| items.is_ordered() && !hashes.is_empty())
+        {
+            let tables = [self.tables[self.table_of_store(store).ok_or_else(unknown_table)?].of_outlined_keys()];
+            let mut decoder = Decoder::new(&tables);
+            let mut buffer = Vec::new();
+            for (hash, outline) in hashes.iter().filter_map(|hash| Some((*hash, items.outline(*hash)?))) {
+                decoder.add_record(0, outline.key_record(hash, &mut buffer), &mut loaded.receiver(&tables))?;
+            }
+            decoder.finish(&mut loaded.receiver(&tables))?;
         }
         Ok(())
     }

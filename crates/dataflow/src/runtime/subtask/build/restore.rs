@@ -34,7 +34,7 @@ impl Builder<'_> {
             }),
             false => make,
         };
-        let first = make().map_err(|error| named(&operator.name, error))?;
+        let mut first = make().map_err(|error| named(&operator.name, error))?;
         let migration = self.plan.restore.as_ref().and_then(|restore| restore.migrations.get(operator.uid.as_ref()?));
         let mut stored = self.stored(migration.map_or(&operator.uid, |migration| &migration.from).clone()).await?;
         let converter = stored
@@ -50,7 +50,7 @@ impl Builder<'_> {
                 Node::new(&operator.name, operator.uid.clone(), stage, self.memory).with_latest_window_end(latest_end);
             if is_ordered { node.with_time_order(self.memory) } else { node }
         };
-        let mut node = match self.memory.spill().filter(|_| !first.key_columns(0).is_empty()) {
+        let mut node = match self.memory.spill().filter(|_| first.can_spill()) {
             None => node(Stage::Operator(first)),
             Some(space) => {
                 let range = self.plan.key_range;
