@@ -507,7 +507,7 @@ impl Operator for Updating {
             });
             return self.resume(out);
         }
-        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_| Ok(()))?;
+        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), &mut ())?;
         let changes = Change::all(&self.sorted, self.changing.came_and_gone());
         if let Some(user) = &mut self.user {
             changes.iter().filter(|change| !change.came).try_for_each(|change| user.forget_key(change.key))?;

@@ -115,7 +115,7 @@ impl Operator for FinalRows {
 
     fn process(&mut self, batch: Batch, _out: &mut dyn Collector) -> Result<()> {
         let input = Input::new(&self.sorted.plan, &batch, self.range)?;
-        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_| Ok(()))?;
+        self.changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), &mut ())?;
         self.changing.sweep(&mut self.sorted)
     }
 

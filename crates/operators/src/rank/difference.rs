@@ -8,6 +8,7 @@ use weir_types::Result;
 use super::ranks::{Bounds, Ranked, Ranks};
 use crate::sorted::cursor::{Cursor, Cut, Side, Ties};
 use crate::sorted::list::Entry;
+use crate::sorted::{Input, Observer, Sorted};
 
 /// The result of a key before the current batch.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +31,30 @@ impl OldResult {
     }
 }
 
+/// Records the changes of an updating input.
+pub(super) struct Recorder<'a> {
+    pub(super) ranks: &'a Ranks,
+    /// Absent if the results are not compared.
+    pub(super) difference: Option<&'a mut Difference>,
+    pub(super) input: &'a Input,
+}
+
+impl Observer<OldResult> for Recorder<'_> {
+    #[inline]
+    fn begin_key(&mut self, mut rows: Cursor<'_>) -> Result<OldResult> {
+        OldResult::of(self.ranks, &mut rows)
+    }
+
+    #[inline]
+    fn observe(&mut self, sorted: &Sorted, old: &mut OldResult, entry: Entry, is_inserted: bool) {
+        if let Some(difference) = &mut self.difference
+            && sorted.precedes(self.input, entry, old.bounds.end)
+        {
+            difference.record(old, entry, is_inserted);
+        }
+    }
+}
+
 /// A row that the batch has added or removed.
 #[derive(Clone, Copy, Debug)]
 struct Change {
@@ -42,6 +67,8 @@ struct Change {
 /// The changes of a batch, and the rows that differ in one key.
 #[derive(Debug, Default)]
 pub(super) struct Difference {
+    /// Whether added rows have no record, because they can be recognised by referring to the batch.
+    finds_fresh_rows: bool,
     /// The changes of all keys, each with the index of the previous one of its key.
     log: Vec<(Change, Option<u32>)>,
     /// The net changes of the compared key, in their sort order.
@@ -55,6 +82,10 @@ pub(super) struct Difference {
 }
 
 impl Difference {
+    pub(super) fn new(is_append_only: bool) -> Self {
+        Self { finds_fresh_rows: is_append_only, ..Self::default() }
+    }
+
     /// Starts a batch.
     pub(super) fn clear(&mut self) {
         self.log.clear();
@@ -84,12 +115,15 @@ impl Difference {
         self.affected.clear();
         let shifted_from = if ranks.are_emitted { self.find_shifts(ranks, rows)? } else { None };
         if let Some(shifted_from) = shifted_from {
-            self.affected.extend(rows.rows_between(later(rows, shifted_from, first_start), last_end)?);
+            rows.read_between(later(rows, shifted_from, first_start), last_end, &mut self.affected)?;
         } else {
-            self.affected.extend(rows.rows_between(first_start, last_start)?);
-            self.affected.extend(rows.rows_between(later(rows, first_end, last_start), last_end)?);
+            rows.read_between(first_start, last_start, &mut self.affected)?;
+            rows.read_between(later(rows, first_end, last_start), last_end, &mut self.affected)?;
         }
         self.distribute(rows, old, new);
+        if !ranks.are_emitted {
+            return Ok(());
+        }
 
         let complete_from = shifted_from.unwrap_or(Cut::End);
         let shift_before = |rows: &Cursor<'_>, cut| {
@@ -103,6 +137,9 @@ impl Difference {
         let indexes = std::iter::successors(old.last_change, |index| self.log[*index as usize].1);
         self.changes.clear();
         self.changes.extend(indexes.map(|index| self.log[index as usize].0));
+        if self.finds_fresh_rows {
+            rows.fresh_rows().for_each(|entry| self.changes.push(Change { entry, is_added: true, shift: 0 }));
+        }
         self.changes.sort_unstable_by(|one, other| rows.compare(one.entry, other.entry, Ties::Apart));
         // A row that was both added and removed is in neither result.
         let mut kept = 0;

@@ -31,7 +31,7 @@ impl Rank {
                 self.take_insert(input, key, entry)?;
             }
         }
-        self.record_changes(input)
+        if self.ranks.are_places() { Ok(()) } else { self.trim_touched(input) }
     }
 
     fn take_insert(&mut self, input: &Input, key: u32, entry: Entry) -> Result<()> {
@@ -59,21 +59,16 @@ impl Rank {
         Ok(())
     }
 
-    /// Removes the rows whose rank now exceeds the limit if ranks can have ties, and records the new rows that remain.
-    fn record_changes(&mut self, input: &Input) -> Result<()> {
+    /// Removes the rows whose rank now exceeds the limit, for rank functions that allow ties.
+    fn trim_touched(&mut self, input: &Input) -> Result<()> {
         for (key, old) in self.touched.iter_mut() {
             let mut rows = Cursor::new(&mut self.sorted, None, input, *key);
-            if !self.ranks.are_places() {
-                self.worst[*key as usize] = trim(&self.ranks, &mut rows, |last| {
-                    if last.row < FRESH {
-                        self.gone.push(last.row);
-                        self.difference.record(old, last, false);
-                    }
-                })?;
-            }
-            if self.windows.is_none() {
-                rows.fresh_rows().for_each(|entry| self.difference.record(old, entry, true));
-            }
+            self.worst[*key as usize] = trim(&self.ranks, &mut rows, |last| {
+                if last.row < FRESH {
+                    self.gone.push(last.row);
+                    self.difference.record(old, last, false);
+                }
+            })?;
         }
         Ok(())
     }

@@ -42,7 +42,7 @@ use crate::sorted::{Changing, Input, PagedRows, ROWS, RowPlan, Sorted, Touched};
 use crate::ttl::StateTtl;
 use at_end::FinalRows;
 pub use deduplicate::Deduplicate;
-use difference::{Difference, OldResult};
+use difference::{Difference, OldResult, Recorder};
 use emit::Emitted;
 use ranks::Ranks;
 use windows::Windows;
@@ -168,7 +168,7 @@ impl Rank {
             worst: Vec::new(),
             windows,
             touched: Touched::default(),
-            difference: Difference::default(),
+            difference: Difference::new(spec.input == RowChanges::Inserts),
             gone: Vec::new(),
             emitted: Emitted::new(output, spec.rank_column),
             pending: None,
@@ -248,25 +248,21 @@ impl Operator for Rank {
             return self.resume(out);
         }
         self.difference.clear();
-        if self.emits_all
-            && let Some(changing) = &mut self.changing
-        {
-            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), |_| Ok(OldResult::unknown()))?;
-            for &row in changing.strays() {
-                self.emitted.push_input_row(RowOp::Delete, row);
-            }
-            self.emitted.push_net_changes(changing.came_and_gone());
-            self.pending = Some(Pending::new(input, Vec::new()));
-            return self.resume(out);
-        }
         if let Some(changing) = &mut self.changing {
-            let old_result = |mut rows: Cursor<'_>| OldResult::of(&self.ranks, &mut rows);
-            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), old_result)?;
-            changing.for_each_change(&self.sorted, |old, entry, is_added| {
-                if self.sorted.precedes(&input, entry, old.bounds.end) {
-                    self.difference.record(old, entry, is_added);
+            let mut recorder = Recorder {
+                ranks: &self.ranks,
+                difference: (!self.emits_all).then_some(&mut self.difference),
+                input: &input,
+            };
+            changing.apply(&mut self.sorted, &input, batch.ops.as_deref(), &mut recorder)?;
+            if self.emits_all {
+                for &row in changing.strays() {
+                    self.emitted.push_input_row(RowOp::Delete, row);
                 }
-            });
+                self.emitted.push_net_changes(changing.came_and_gone());
+                self.pending = Some(Pending::new(input, Vec::new()));
+                return self.resume(out);
+            }
             let touched: Vec<(u32, OldResult)> = changing.touched().copied().collect();
             if self.is_newest {
                 self.delete_unknown_keys(&input, &touched);

@@ -27,7 +27,7 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    #[inline]
+    #[inline(always)]
     pub(super) fn contains(&self, rows: &Cursor<'_>, entry: Entry) -> bool {
         rows.precedes(entry, self.end) && !rows.precedes(entry, self.start)
     }
@@ -72,7 +72,7 @@ impl Ranks {
     }
 
     /// Returns the cut after the rows whose rank is at most `rank`, or the end if a further row could have such a rank.
-    #[inline]
+    #[inline(always)]
     pub(super) fn end_of(&self, rows: &mut Cursor<'_>, rank: u64) -> Result<Cut> {
         let last = match rank {
             0 => return Ok(Cut::Start),
@@ -83,7 +83,7 @@ impl Ranks {
         Ok(last.map_or(Cut::End, |last| self.cut(last, Side::After)))
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn bounds(&self, rows: &mut Cursor<'_>) -> Result<Bounds> {
         Ok(Bounds { start: self.end_of(rows, self.from.saturating_sub(1))?, end: self.end_of(rows, self.to)? })
     }
@@ -91,7 +91,9 @@ impl Ranks {
     /// Returns the result of a key.
     pub(super) fn result(&self, rows: &mut Cursor<'_>) -> Result<Vec<Ranked>> {
         let Bounds { start, end } = self.bounds(rows)?;
-        let mut result: Vec<Ranked> = rows.rows_between(start, end)?.map(Ranked::without_rank).collect();
+        let mut entries = Vec::new();
+        rows.read_between(start, end, &mut entries)?;
+        let mut result: Vec<Ranked> = entries.into_iter().map(Ranked::without_rank).collect();
         self.assign(rows, &mut result, Cut::Start, |_, _| 0).map(|()| result)
     }
 

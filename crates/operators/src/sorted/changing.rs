@@ -16,6 +16,24 @@ use crate::element::RowOp;
 /// The number of changes whose stored rows are loaded into the CPU cache together.
 const PREFETCHED_ROWS: usize = 512;
 
+/// Follows the changes of a batch, and keeps a `T` for each key.
+pub(crate) trait Observer<T> {
+    /// Called before the first change of a key.
+    fn begin_key(&mut self, rows: Cursor<'_>) -> Result<T>;
+
+    /// Called for each row that is inserted or removed.
+    fn observe(&mut self, sorted: &Sorted, of_key: &mut T, entry: Entry, is_inserted: bool);
+}
+
+/// The observer of an operator that needs only [`Changing::came_and_gone`].
+impl Observer<()> for () {
+    fn begin_key(&mut self, _rows: Cursor<'_>) -> Result<()> {
+        Ok(())
+    }
+
+    fn observe(&mut self, _sorted: &Sorted, _of_key: &mut (), _entry: Entry, _is_inserted: bool) {}
+}
+
 /// Applies a changelog to sorted rows. For each key that a batch touches, it records a `T` that describes the key
 /// before the batch.
 #[derive(Debug)]
@@ -70,14 +88,13 @@ impl<T> Changing<T> {
         self.upserts
     }
 
-    /// Applies the changes of a batch in order. A retraction of a missing row is ignored, as in Flink. Calls `before`
-    /// for each key before its first change.
+    /// Applies the changes of a batch in order. A retraction of a missing row is ignored, as in Flink.
     pub(crate) fn apply(
         &mut self,
         sorted: &mut Sorted,
         input: &Input,
         ops: Option<&[u8]>,
-        mut before: impl FnMut(Cursor<'_>) -> Result<T>,
+        observer: &mut impl Observer<T>,
     ) -> Result<()> {
         let adds = |row: usize| match ops {
             None => true,
@@ -116,7 +133,7 @@ impl<T> Changing<T> {
                 self.strays.push(row as u32);
                 continue;
             };
-            let was_there = (!adds || self.upserts) && self.take_out(sorted, input, (key, row), &mut before)?;
+            let was_there = (!adds || self.upserts) && self.take_out(sorted, input, (key, row), observer)?;
             sorted.expiry_counts.unmatched_changes += u64::from(has_ttl && !adds && !was_there);
             if !adds && !was_there && sorted.row_count(key) == 0 {
                 self.strays.push(row as u32);
@@ -124,7 +141,8 @@ impl<T> Changing<T> {
             let removed = self.gone.last().copied().filter(|_| was_there);
             retracted = removed.filter(|_| op == RowOp::UpdateBefore as u8);
             if adds {
-                self.touched.try_entry(key, || before(Cursor::new(sorted, self.identity.as_mut(), input, key)))?;
+                let begin_key = || observer.begin_key(Cursor::new(sorted, self.identity.as_mut(), input, key));
+                let of_key = self.touched.try_entry(key, begin_key)?;
                 let ties = |old: &u32| {
                     let new = input.entry(row, FRESH | row as u32);
                     sorted.rows.owner(*old) == key && sorted.compare(input, sorted.entry(*old), new).is_eq()
@@ -145,6 +163,7 @@ impl<T> Changing<T> {
                     None => sorted.place(input, key, entry),
                 };
                 sorted.lists[key as usize].insert(spot, entry);
+                observer.observe(sorted, of_key, entry, true);
             }
         }
         Ok(())
@@ -156,13 +175,15 @@ impl<T> Changing<T> {
         sorted: &mut Sorted,
         input: &Input,
         (key, row): (u32, usize),
-        before: &mut impl FnMut(Cursor<'_>) -> Result<T>,
+        observer: &mut impl Observer<T>,
     ) -> Result<bool> {
         let Some(identity) = &mut self.identity else { return Ok(false) };
         let Some(kept) = identity.take(&sorted.rows, &input.values, key, row) else { return Ok(false) };
-        self.touched.try_entry(key, || before(Cursor::new(sorted, Some(identity), input, key)))?;
+        let of_key =
+            self.touched.try_entry(key, || observer.begin_key(Cursor::new(sorted, Some(identity), input, key)))?;
         let spot = sorted.spot(input, kept)?;
-        sorted.lists[key as usize].remove(spot);
+        let entry = sorted.lists[key as usize].remove(spot);
+        observer.observe(sorted, of_key, entry, false);
         self.gone.push(kept);
         Ok(true)
     }
@@ -180,17 +201,6 @@ impl<T> Changing<T> {
     /// Returns the rows that the batch inserted and those that it removed. A row can be in both lists.
     pub(crate) fn came_and_gone(&self) -> [&[u32]; 2] {
         [&self.came, &self.gone]
-    }
-
-    /// Calls `show` for each row that the batch inserted or removed, with the value of its key and whether it was inserted.
-    pub(crate) fn for_each_change(&mut self, sorted: &Sorted, mut show: impl FnMut(&mut T, Entry, bool)) {
-        for (slots, is_inserted) in [(&self.came, true), (&self.gone, false)] {
-            for &slot in slots {
-                if let Some(value) = self.touched.value_mut(sorted.rows.owner(slot)) {
-                    show(value, sorted.entry(slot), is_inserted);
-                }
-            }
-        }
     }
 
     /// Returns the batch's retractions whose key had no rows.

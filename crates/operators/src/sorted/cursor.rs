@@ -27,8 +27,8 @@ pub(crate) enum Cut {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
-    Before,
-    After,
+    Before = 0,
+    After = 1,
 }
 
 /// The treatment of rows with equal sort values.
@@ -51,8 +51,17 @@ pub(crate) struct ValueCount {
 }
 
 impl Sorted {
-    #[inline]
+    /// Compares two rows of a key. Most comparisons need only the entries, so that part is inlined.
+    #[inline(always)]
     pub(crate) fn compare_rows(&self, input: &Input, one: Entry, other: Entry, ties: Ties) -> Ordering {
+        match { one.lead }.cmp(&{ other.lead }) {
+            Ordering::Equal if { one.row } != { other.row } => self.compare_stored_values(input, one, other, ties),
+            order => order,
+        }
+    }
+
+    #[inline(never)]
+    fn compare_stored_values(&self, input: &Input, one: Entry, other: Entry, ties: Ties) -> Ordering {
         match ties {
             Ties::Apart => self.compare_with_age(input, one, other),
             Ties::Together => self.compare(input, one, other),
@@ -60,12 +69,11 @@ impl Sorted {
     }
 
     /// Returns whether a row is before a cut.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn precedes(&self, input: &Input, row: Entry, cut: Cut) -> bool {
         match cut {
             Cut::Start => false,
-            Cut::At { entry, side: Side::Before, ties } => self.compare_rows(input, row, entry, ties).is_lt(),
-            Cut::At { entry, side: Side::After, ties } => self.compare_rows(input, row, entry, ties).is_le(),
+            Cut::At { entry, side, ties } => (self.compare_rows(input, row, entry, ties) as i8) < side as i8,
             Cut::End => true,
         }
     }
@@ -78,13 +86,17 @@ pub(crate) struct Cursor<'a> {
     identity: Option<&'a mut Identity>,
     input: &'a Input,
     key: u32,
+    /// Whether the key had gaps when the cursor was created. If not, every access takes a short path.
+    is_partial: bool,
 }
 
 impl<'a> Cursor<'a> {
+    #[inline]
     pub(crate) fn new(sorted: &'a mut Sorted, identity: Option<&'a mut Identity>, input: &'a Input, key: u32) -> Self {
-        Self { sorted, identity, input, key }
+        Self { is_partial: sorted.gaps(key).is_some(), sorted, identity, input, key }
     }
 
+    #[inline]
     fn list(&self) -> &List {
         &self.sorted.lists[self.key as usize]
     }
@@ -96,21 +108,21 @@ impl<'a> Cursor<'a> {
     /// Returns the number of rows.
     #[inline]
     pub(crate) fn len(&self) -> u64 {
-        self.sorted.row_count(self.key)
+        if self.is_partial { self.sorted.row_count(self.key) } else { self.list().len() as u64 }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn compare(&self, one: Entry, other: Entry, ties: Ties) -> Ordering {
         self.sorted.compare_rows(self.input, one, other, ties)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn precedes(&self, row: Entry, cut: Cut) -> bool {
         self.sorted.precedes(self.input, row, cut)
     }
 
     /// Compares two cuts that treat ties alike.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn compare_cuts(&self, one: Cut, other: Cut) -> Ordering {
         match (one, other) {
             (Cut::At { entry, side, ties }, Cut::At { entry: other, side: other_side, .. }) => {
@@ -123,14 +135,21 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the row that `rank` rows precede.
+    #[inline(always)]
     pub(crate) fn row_at(&mut self, rank: u64) -> Result<Option<Entry>> {
-        while rank < self.len() {
+        let in_memory = if self.is_partial { self.load_rank(rank)? } else { rank as usize };
+        Ok(self.list().get(self.list().spot(in_memory)))
+    }
+
+    /// Loads the row that `rank` rows precede, and returns the number of those that are in memory.
+    #[cold]
+    fn load_rank(&mut self, rank: u64) -> Result<usize> {
+        loop {
             match self.locate(rank) {
-                Location::InMemory(rank) => return Ok(self.list().get(self.list().spot(rank))),
+                Location::InMemory(rank) => return Ok(rank),
                 Location::InGap(index) => self.open(index)?,
             }
         }
-        Ok(None)
     }
 
     fn locate(&self, rank: u64) -> Location {
@@ -151,14 +170,22 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the last row.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn last(&mut self) -> Result<Option<Entry>> {
+        if self.is_partial {
+            self.load_last()?;
+        }
+        Ok(self.list().last())
+    }
+
+    #[cold]
+    fn load_last(&mut self) -> Result<()> {
         while let Some(gap) = self.gaps().last()
             && self.list().last().is_none_or(|last| self.order_key(last) <= gap.last)
         {
             self.open(self.gaps().len() - 1)?;
         }
-        Ok(self.list().last())
+        Ok(())
     }
 
     /// Takes the last row out of the order. It stays readable until the caller removes it from the table.
@@ -171,7 +198,7 @@ impl<'a> Cursor<'a> {
     /// Adds a row of the batch to the order.
     #[inline]
     pub(crate) fn insert(&mut self, entry: Entry) {
-        let spot = self.sorted.place(self.input, self.key, entry);
+        let spot = self.list().find(|row| self.compare(row, entry, Ties::Apart).is_lt());
         self.sorted.lists[self.key as usize].insert(spot, entry);
     }
 
@@ -181,25 +208,29 @@ impl<'a> Cursor<'a> {
     }
 
     /// Returns the number of rows before a cut.
+    #[inline]
     pub(crate) fn count_before(&mut self, cut: Cut) -> Result<u64> {
-        self.load_between(cut, cut, |_| true)?;
-        let in_memory = self.list().rank(self.spot(cut)) as u64;
-        if self.gaps().is_empty() {
-            return Ok(in_memory);
-        }
-        let end = self.order_key_of(cut);
-        Ok(in_memory + self.gaps().iter().take_while(|gap| gap.last < end).map(Gap::rows).sum::<u64>())
+        let on_disk = if self.is_partial { self.count_on_disk_before(cut)? } else { 0 };
+        Ok(on_disk + self.list().rank(self.spot(cut)) as u64)
     }
 
-    /// Returns the rows between two cuts, of which there are none unless `start` is the earlier one.
-    pub(crate) fn rows_between(&mut self, start: Cut, end: Cut) -> Result<impl Iterator<Item = Entry>> {
-        let is_empty = self.compare_cuts(start, end).is_ge();
-        if !is_empty {
-            self.load_between(start, end, |_| true)?;
+    #[cold]
+    fn count_on_disk_before(&mut self, cut: Cut) -> Result<u64> {
+        self.load_between(cut, cut, |_| true)?;
+        let end = self.order_key_of(cut);
+        Ok(self.gaps().iter().take_while(|gap| gap.last < end).map(Gap::rows).sum())
+    }
+
+    /// Appends the rows between two cuts to `into`. There are none unless `start` is the earlier one.
+    #[inline(always)]
+    pub(crate) fn read_between(&mut self, start: Cut, end: Cut, into: &mut Vec<Entry>) -> Result<()> {
+        if self.compare_cuts(start, end).is_lt() {
+            if self.is_partial {
+                self.load_between(start, end, |_| true)?;
+            }
+            self.list().copy_between(self.spot(start), self.spot(end), into);
         }
-        let first = if is_empty { self.list().end() } else { self.spot(start) };
-        let this = &*self;
-        Ok(this.list().iter_from(first).take_while(move |row| this.precedes(*row, end)))
+        Ok(())
     }
 
     /// Continues a count of the distinct sort values up to `end`, which must keep ties together. If the count reaches `values_max`
@@ -299,7 +330,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Loads the needed gaps until none of them has rows between two cuts, or on both sides of one.
-    #[inline]
+    #[inline(never)]
     pub(super) fn load_between(&mut self, start: Cut, end: Cut, is_needed: impl Fn(&Gap) -> bool) -> Result<()> {
         if self.gaps().is_empty() {
             return Ok(());
@@ -323,9 +354,11 @@ impl<'a> Cursor<'a> {
         self.sorted.open_gap(self.input, self.identity.as_deref_mut(), self.key, index)
     }
 
-    #[inline]
     fn spot(&self, cut: Cut) -> Spot {
-        self.list().find(|row| self.precedes(row, cut))
+        match cut {
+            Cut::End => self.list().end(),
+            _ => self.list().find(|row| self.precedes(row, cut)),
+        }
     }
 
     /// Returns the number of leading rows in memory for whose order keys `is_before` holds.

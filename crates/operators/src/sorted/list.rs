@@ -87,6 +87,15 @@ impl List {
         run[spot.at.min(run.len())..].iter().chain(rest.iter().flatten()).copied()
     }
 
+    /// Appends the entries from `start` to `end`, which must not precede it, to `into`.
+    pub(crate) fn copy_between(&self, start: Spot, end: Spot, into: &mut Vec<Entry>) {
+        let mut first = start.at;
+        for run in start.run..end.run {
+            into.extend_from_slice(&self.run(run)[std::mem::take(&mut first)..]);
+        }
+        into.extend_from_slice(&self.run(end.run)[first..end.at]);
+    }
+
     /// Returns the position of the first entry for which `before` is false. `before` must be true for a prefix of the
     /// list and false for the rest.
     pub(crate) fn find(&self, mut before: impl FnMut(Entry) -> bool) -> Spot {

@@ -34,7 +34,7 @@ use weir_types::{Code, Error, Result};
 use crate::clock::Clock;
 use crate::element::Batch;
 use crate::ttl::{FORGOTTEN_MAX, StateTtl};
-pub(crate) use changing::Changing;
+pub(crate) use changing::{Changing, Observer};
 use cursor::Cursor;
 pub(crate) use event_time::{EventTime, timer_map_bytes, units_per_ms};
 pub(crate) use identity::Identity;
@@ -429,11 +429,6 @@ impl<T> Touched<T> {
     fn index_of(&self, key: u32) -> Option<usize> {
         let mark = self.marks[key as usize] as usize;
         self.list.get(mark).is_some_and(|(other, _)| *other == key).then_some(mark)
-    }
-
-    #[inline]
-    fn value_mut(&mut self, key: u32) -> Option<&mut T> {
-        self.index_of(key).map(|mark| &mut self.list[mark].1)
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut (u32, T)> {

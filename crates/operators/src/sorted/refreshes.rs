@@ -76,9 +76,9 @@ impl Sorted {
         } else {
             [Side::Before, Side::After].map(|side| Cut::At { entry, side, ties: Ties::Together })
         };
-        let mut slots: Vec<u32> =
-            Cursor::new(self, None, input, key).rows_between(start, end)?.map(|tie| tie.row).collect();
-        slots.retain(|slot| self.plan.is_refreshed_by(self.rows.get(*slot), input, row));
-        Ok(slots)
+        let mut ties = Vec::new();
+        Cursor::new(self, None, input, key).read_between(start, end, &mut ties)?;
+        let is_equal = |slot: &u32| self.plan.is_refreshed_by(self.rows.get(*slot), input, row);
+        Ok(ties.iter().map(|tie| tie.row).filter(is_equal).collect())
     }
 }
