@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use tracing::warn;
-use weir_connector_kinds::jdbc::TABLE_NAME;
+use weir_connector_kinds::jdbc::{LOCK_TIMEOUT, TABLE_NAME};
 use weir_coordination::metadata::JobRecord;
 use weir_database_client::{ColumnDescription, Dialect, Session, TableName};
 use weir_types::dead_letters::ErrorMode;
@@ -99,6 +99,10 @@ impl OutputCommitter for Jdbc {
         let parking = parking_of(sinks, !is_restored)?;
         if !ranges.is_empty() || parking.as_ref().is_some_and(|parking| parking.retries) {
             let mut session = open(first).await?;
+            if parking.is_some() && first.table.text(LOCK_TIMEOUT).is_some() {
+                // A locked table is then parked, and stops no other.
+                session.limit_lock_waits(Duration::from_millis(first.table.duration_ms(LOCK_TIMEOUT, 1)?)).await?;
+            }
             if is_restored {
                 let mut targets = Vec::new();
                 for (sink, _) in sinks {

@@ -30,7 +30,7 @@ pub(super) struct Reference {
     pub(super) child: TableName,
     pub(super) key: ForeignKey,
     /// Whether the delete of a parent changes its children.
-    pub(super) acts_on_delete: bool,
+    acts_on_delete: bool,
     acts_on_update: bool,
 }
 
@@ -45,6 +45,40 @@ impl LinkedChanges<'_> {
     /// Returns whether the writes can change the rows of a child, whose own writes must therefore follow them.
     pub(super) fn updates_child(&self, reference: &Reference) -> bool {
         reference.acts_on_update && self.can_move(reference)
+    }
+
+    /// Returns whether the action of a reference would change a row of its child in a way that the child's own `changes` do not.
+    pub(super) async fn acts_beyond(
+        &self,
+        session: &mut Session,
+        reference: &Reference,
+        changes: Option<&StagedChanges<'_>>,
+    ) -> Result<bool> {
+        let Reference { child, key, acts_on_delete, .. } = reference;
+        let updates = self.updates_child(reference);
+        if !self.is_keyed() || !(*acts_on_delete || updates) {
+            return Ok(false);
+        }
+        // Most commits release no value, and the child may lack an index for the following queries.
+        let released = self.changes.released_values(key, *acts_on_delete, updates);
+        if !finds_row(session, &format!("SELECT 1 FROM ({released}) AS weir_released")).await? {
+            return Ok(false);
+        }
+        let dialect = session.dialect();
+        let own = dialect.quote_list(&Vec::from_iter(key.columns.iter().map(|(own, _)| own.clone())));
+        let changes = changes.filter(|changes| !changes.key().is_empty());
+        let is_replaced = changes.map_or_else(|| "false".to_owned(), |changes| changes.replaces_reference(key));
+        let stored =
+            format!("SELECT 1 FROM {} WHERE ({own}) IN ({released}) AND NOT {is_replaced}", dialect.quote_table(child));
+        // A written row may mean the new owner of a value that can move.
+        let written =
+            changes.filter(|_| !self.can_move(reference)).and_then(|it| it.written_references(key, &released));
+        for query in std::iter::once(stored).chain(written) {
+            if finds_row(session, &query).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn is_keyed(&self) -> bool {
@@ -103,14 +137,16 @@ async fn references(session: &mut Session, parent: &TableName) -> Result<Vec<Ref
 
 /// Applies all changes of `tables`, which are ordered with parents first, or else none. Returns the reason for a rejection.
 pub(super) async fn apply(session: &mut Session, tables: &[&LinkedChanges<'_>]) -> Result<Option<Error>> {
-    let mut statements = stepwise(tables);
-    let Some(mut error) = attempt(session, &statements).await? else { return Ok(None) };
     let targets: BTreeSet<TableName> = tables.iter().map(|table| table.changes.target()).collect();
     // One statement cannot change a row twice.
-    if !is_caused_by_rows(&error) || targets.len() < tables.len() {
+    let can_be_joined = targets.len() == tables.len();
+    let must_be_joined = can_be_joined && updates_keys(tables) && !would_cascade_wrongly(session, tables).await?;
+    let mut statements = if must_be_joined { simultaneous(tables) } else { stepwise(tables) };
+    let Some(mut error) = attempt(session, &statements).await? else { return Ok(None) };
+    if !is_caused_by_rows(&error) || !can_be_joined {
         return Ok(Some(error));
     }
-    if !would_cascade_wrongly(session, tables).await? {
+    if !must_be_joined && !would_cascade_wrongly(session, tables).await? {
         let simultaneous = simultaneous(tables);
         match attempt(session, &simultaneous).await? {
             None => return Ok(None),
@@ -157,7 +193,29 @@ fn stepwise(tables: &[&LinkedChanges<'_>]) -> Vec<String> {
         let keyed = tables.iter().rev().filter(|table| table.is_keyed());
         keyed.filter(move |table| table.references.is_empty() != is_referenced).map(|table| table.changes.delete(&[]))
     };
-    deletes(false).chain(tables.iter().map(|table| table.write())).chain(deletes(true)).collect()
+    // In a cycle, a child is written before the update of its parent reaches it.
+    let is_updated_later = |index: &usize| is_updated_by(tables[*index], &tables[*index..]);
+    let writes = (0..tables.len()).chain((0..tables.len()).filter(is_updated_later)).map(|index| tables[index].write());
+    deletes(false).chain(writes).chain(deletes(true)).collect()
+}
+
+/// Returns whether `ON UPDATE CASCADE` can overwrite the writes of a child, which may mean the new owner of a value.
+fn is_updated_by(child: &LinkedChanges<'_>, parents: &[&LinkedChanges<'_>]) -> bool {
+    let target = child.changes.target();
+    let updates =
+        |parent: &&LinkedChanges<'_>| parent.references.iter().any(|it| it.child == target && parent.updates_child(it));
+    child.is_keyed() && parents.iter().any(updates)
+}
+
+/// Returns whether `ON UPDATE CASCADE` can change the key of a referenced table. A later delete would then miss its row.
+fn updates_keys(tables: &[&LinkedChanges<'_>]) -> bool {
+    let mut references =
+        tables.iter().flat_map(|parent| parent.references.iter().filter(|it| parent.updates_child(it)));
+    references.any(|reference| {
+        let children = tables.iter().filter(|it| it.changes.target() == reference.child && !it.references.is_empty());
+        let mut key = children.flat_map(|child| child.changes.key());
+        key.any(|column| reference.key.columns.iter().any(|(own, _)| *own == column.name))
+    })
 }
 
 fn simultaneous(tables: &[&LinkedChanges<'_>]) -> Vec<String> {
@@ -168,11 +226,8 @@ fn simultaneous(tables: &[&LinkedChanges<'_>]) -> Vec<String> {
     // Reading the results runs the deletes first, so that they release the values of unique keys.
     let counts: Vec<String> = (0..parts.len()).map(|index| format!("(SELECT count(*) FROM weir_{index})")).collect();
     let mut statements = vec![format!("WITH {} SELECT {}", parts.join(", "), counts.join(" + "))];
-    // ON UPDATE CASCADE runs after that statement, when a child may mean the new owner of a value.
-    let is_updated = |child: &TableName| {
-        tables.iter().any(|table| table.references.iter().any(|it| it.child == *child && table.updates_child(it)))
-    };
-    statements.extend(keyed().filter(|table| is_updated(&table.changes.target())).map(|table| table.write()));
+    // ON UPDATE CASCADE runs after that statement.
+    statements.extend(tables.iter().filter(|table| is_updated_by(table, tables)).map(|table| table.write()));
     statements
 }
 
@@ -189,7 +244,7 @@ async fn would_cascade_wrongly(session: &mut Session, tables: &[&LinkedChanges<'
 }
 
 /// Returns whether a query has a row, or cannot be run because of a table.
-pub(super) async fn finds_row(session: &mut Session, query: &str) -> Result<bool> {
+async fn finds_row(session: &mut Session, query: &str) -> Result<bool> {
     session.execute("SAVEPOINT weir_query").await?;
     let is_found = match session.strings(&format!("{query} LIMIT 1")).await {
         Err(error) if is_of_table(&error) => true,

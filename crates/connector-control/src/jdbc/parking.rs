@@ -81,7 +81,8 @@ impl Parking {
         let tables = joint_changes::link(session, &changes).await?;
         let is_tried = |index: &usize| is_due || !parked.contains_key(&tables[*index].changes.target());
         let tried: Vec<usize> = (0..tables.len()).filter(is_tried).collect();
-        let mut selection = Selection { session, tables: &tables, unapplied: (0..tables.len()).collect() };
+        let mut selection =
+            Selection { session, targets: &self.targets, tables: &tables, unapplied: (0..tables.len()).collect() };
         let rejections = selection.apply_acceptable(tried.clone()).await?;
         let pause = started.elapsed() * PAUSE_FACTOR;
         for index in tried {
@@ -105,6 +106,8 @@ impl Parking {
 /// The search for the tables whose changes can be applied. It refers to them by their indexes.
 struct Selection<'s, 'a> {
     session: &'s mut Session,
+    /// The declared targets of all replicated tables.
+    targets: &'s [TableName],
     tables: &'s [LinkedChanges<'a>],
     unapplied: BTreeSet<usize>,
 }
@@ -145,7 +148,7 @@ impl Selection<'_, '_> {
 
     /// Applies all changes of some tables, or else returns the reason.
     async fn attempt(&mut self, selected: &[usize]) -> Result<Option<Error>> {
-        if let Some(error) = self.action_on_outdated_rows(selected).await? {
+        if let Some(error) = self.unconfirmed_action(selected).await? {
             return Ok(Some(error));
         }
         let tables: Vec<_> = selected.iter().map(|table| &self.tables[*table]).collect();
@@ -163,28 +166,29 @@ impl Selection<'_, '_> {
         Ok(rejection)
     }
 
-    /// Rejects the tables if an action such as `ON DELETE CASCADE` would connect them with one that is not applied. It
-    /// could change rows that have another parent in the source, and no later change would restore their own children.
-    async fn action_on_outdated_rows(&mut self, selected: &[usize]) -> Result<Option<Error>> {
-        let unapplied: BTreeMap<TableName, bool> = (self.unapplied.iter())
-            .map(|table| (self.tables[*table].changes.target(), selected.contains(table)))
-            .collect();
+    /// Rejects the tables if an action such as `ON DELETE CASCADE` would change a replicated row that their own changes do not.
+    /// The log has the effects of the source's actions, so such a row is outdated, or the source lacks the foreign key.
+    async fn unconfirmed_action(&mut self, selected: &[usize]) -> Result<Option<Error>> {
+        let tables = self.tables;
+        let changes_of = |target: &TableName| {
+            selected.iter().map(|index| &tables[*index].changes).find(|changes| changes.target() == *target)
+        };
+        let is_replicated = |table: &TableName| {
+            self.targets.iter().any(|it| it.name == table.name && (it.schema.is_none() || it.schema == table.schema))
+        };
         for index in &self.unapplied {
-            let table = &self.tables[*index];
+            let table = &tables[*index];
             let parent = table.changes.target();
-            for reference in &table.references {
+            for reference in table.references.iter().filter(|reference| is_replicated(&reference.child)) {
                 let child = &reference.child;
-                match (unapplied.get(&parent), unapplied.get(child)) {
-                    (Some(true), Some(false)) if reference.acts_on_delete => {
-                        let query = table.changes.referenced_deletes(child, &reference.key);
-                        if joint_changes::finds_row(self.session, &query).await? {
-                            return Ok(Some(dependence(&parent, child)));
-                        }
-                    }
-                    (Some(false), Some(true)) if table.updates_child(reference) => {
+                if !selected.contains(index) {
+                    if changes_of(child).is_some() && table.updates_child(reference) {
                         return Ok(Some(dependence(child, &parent)));
                     }
-                    _ => {}
+                } else if table.acts_beyond(self.session, reference, changes_of(child)).await? {
+                    let mut error = dependence(&parent, child);
+                    error.message.push_str("; if the source no longer has that foreign key, drop it in the target too");
+                    return Ok(Some(error));
                 }
             }
         }

@@ -97,9 +97,51 @@ impl StagedChanges<'_> {
         self.delete_from(&target, &conditions.join(" AND "))
     }
 
-    /// Returns the query for the deleted rows that a table references. It requires a key.
-    pub(super) fn referenced_deletes(&self, child: &TableName, key: &ForeignKey) -> String {
-        format!("SELECT 1 FROM {} AND NOT {}", self.deleted_rows(), self.is_unreferenced(child, key))
+    /// Returns the query for the values in the columns that `key` references, of the stored rows that the changes delete if
+    /// `deletes` is set, and of those whose values they change if `updates` is set. It requires a key and PostgreSQL.
+    pub(super) fn released_values(&self, key: &ForeignKey, deletes: bool, updates: bool) -> String {
+        let target = self.dialect.quote_table(&self.target());
+        let staged = names(self.columns);
+        let columns = |table: &str| {
+            let qualified =
+                key.columns.iter().map(|(_, referenced)| format!("{table}.{}", self.dialect.quote(referenced)));
+            qualified.collect::<Vec<_>>().join(", ")
+        };
+        let is_changed = if updates && key.columns.iter().all(|(_, referenced)| staged.contains(referenced)) {
+            format!("ROW({}) IS DISTINCT FROM ROW({})", columns(&target), columns("weir_changes"))
+        } else {
+            "false".to_owned()
+        };
+        format!(
+            "SELECT {} FROM {target}, {} WHERE weir_rank = 1 AND {} AND CASE weir_state WHEN 1 THEN {deletes} ELSE {is_changed} END",
+            columns(&target),
+            self.ranked(&staged),
+            self.has_same_key()
+        )
+    }
+
+    /// Returns the condition that the changes delete a row of the target, or write its columns of `key`. It requires a key.
+    pub(super) fn replaces_reference(&self, key: &ForeignKey) -> String {
+        let condition = if self.has_columns_of(key) { "" } else { " AND weir_state = 1" };
+        format!(
+            "EXISTS (SELECT 1 FROM {} WHERE weir_rank = 1{condition} AND {})",
+            self.ranked(&names(self.key())),
+            self.has_same_key()
+        )
+    }
+
+    /// Returns the query for the written rows whose columns of `key` have one of the `values`, unless these are not written.
+    pub(super) fn written_references(&self, key: &ForeignKey, values: &str) -> Option<String> {
+        let own: Vec<String> = key.columns.iter().map(|(own, _)| own.clone()).collect();
+        self.has_columns_of(key).then(|| {
+            let rows = self.ranked(&names(self.columns));
+            let own = self.dialect.quote_list(&own);
+            format!("SELECT 1 FROM {rows} WHERE weir_rank = 1 AND weir_state = 0 AND ({own}) IN ({values})")
+        })
+    }
+
+    fn has_columns_of(&self, key: &ForeignKey) -> bool {
+        key.columns.iter().all(|(own, _)| self.columns.iter().any(|column| column.name == *own))
     }
 
     /// Returns the query for the deleted rows whose values in the referenced columns a written row has too. It requires a key.

@@ -7,7 +7,7 @@ use super::databases::{await_equal, copy_in, statement};
 use crate::support::capture::becomes;
 use crate::support::submit;
 
-/// Stores and their staff form a cycle, as in Pagila. The table `tags` has no foreign key.
+/// Stores and their staff form a cycle, as in Pagila. The table `tags` references only itself.
 const SCHEMA: &str = "
     CREATE TABLE #.stores (id INT PRIMARY KEY, manager INT NOT NULL UNIQUE);
     CREATE TABLE #.staff (id INT PRIMARY KEY, store INT NOT NULL REFERENCES #.stores ON UPDATE CASCADE ON DELETE RESTRICT,
@@ -17,13 +17,16 @@ const SCHEMA: &str = "
     CREATE TABLE #.notes (id INT PRIMARY KEY, topic INT REFERENCES #.topics ON DELETE CASCADE, stars INT,
         code TEXT REFERENCES #.topics (code) ON UPDATE CASCADE);
     CREATE TABLE #.replies (id INT PRIMARY KEY, note INT REFERENCES #.notes ON DELETE CASCADE DEFERRABLE);
-    CREATE TABLE #.tags (id INT PRIMARY KEY, uses INT);";
+    CREATE TABLE #.tags (id INT PRIMARY KEY, uses INT, name TEXT UNIQUE, parent TEXT REFERENCES #.tags (name) ON UPDATE CASCADE);
+    CREATE TABLE #.pages (id INT, code TEXT REFERENCES #.topics (code) ON UPDATE CASCADE, PRIMARY KEY (id, code));
+    CREATE TABLE #.links (id INT PRIMARY KEY, page INT, code TEXT, FOREIGN KEY (page, code) REFERENCES #.pages ON UPDATE CASCADE);";
 const ROWS: &str = "
     WITH stores AS (INSERT INTO shop.stores VALUES (1, 1), (2, 2))
     INSERT INTO shop.staff SELECT n, 1 + n % 2, 1 + n % 300, 'e' || n, 30 FROM generate_series(1, 300) n;
     INSERT INTO shop.topics VALUES (1, 'a'), (2, 'b'), (3, 'c'); INSERT INTO shop.notes VALUES (1, 1, 1, 'b'), (2, 2, 1, 'c');
-    INSERT INTO shop.replies VALUES (1, 1); INSERT INTO shop.tags VALUES (1, 0)";
-const ALL: [&str; 6] = ["stores", "staff", "topics", "notes", "replies", "tags"];
+    INSERT INTO shop.replies VALUES (1, 1); INSERT INTO shop.tags VALUES (1, 0, 'a');
+    INSERT INTO shop.pages VALUES (1, 'b'), (2, 'b'); INSERT INTO shop.links VALUES (1, 2, 'b')";
+const ALL: [&str; 8] = ["stores", "staff", "topics", "notes", "replies", "tags", "pages", "links"];
 const CHECK: &str = "ALTER TABLE copy.notes ADD CONSTRAINT positive CHECK (stars > 0)";
 
 /// Returns the query for a digest that PostgreSQL computes of each table.
@@ -69,10 +72,15 @@ fn enforced_foreign_keys_accept_ordinary_changes_and_park_only_the_rejected_tabl
         )
     };
     site.server.sql(&format!(
-        "{} BEGIN; UPDATE shop.topics SET code = 'd' WHERE id = 2; UPDATE shop.topics SET code = 'b' WHERE id = 3;
+        "{} BEGIN; DELETE FROM shop.pages WHERE id = 1; UPDATE shop.topics SET code = 'd' WHERE id = 2; UPDATE shop.topics SET code = 'b' WHERE id = 3;
          UPDATE shop.staff SET id = -7 WHERE id = 7; COMMIT",
         ordinary(1)
     ));
+    await_equal(site, job, all);
+    // The update of a name cascades after the new child has been written.
+    site.server.sql(
+        "BEGIN; UPDATE shop.tags SET name = 'old'; INSERT INTO shop.tags VALUES (8, 1, 'a', NULL), (9, 1, 'x', 'a'); COMMIT",
+    );
     await_equal(site, job, all);
     site.server.sql("ALTER TABLE shop.staff ALTER age DROP NOT NULL; UPDATE shop.staff SET age = NULL WHERE id = 5");
     await_equal(site, job, all);
@@ -99,6 +107,13 @@ fn enforced_foreign_keys_accept_ordinary_changes_and_park_only_the_rejected_tabl
     site.server.sql("ALTER TABLE copy.notes DROP CONSTRAINT positive");
     await_equal(site, job, all);
 
+    // The source keeps a reply that the target's cascade would delete.
+    let drop_cascade = "ALTER TABLE #.replies DROP CONSTRAINT replies_note_fkey";
+    site.server.sql(&format!("{}; DELETE FROM shop.notes WHERE id = 1", drop_cascade.replace('#', "shop")));
+    await_parked(site, job, &["notes"]);
+    site.server.sql(&drop_cascade.replace('#', "copy"));
+    await_equal(site, job, all);
+
     site.server.sql("ALTER TABLE copy.tags ADD CHECK (uses > 0); INSERT INTO shop.tags VALUES (2, 0), (3, 1)");
     await_parked(site, job, &["tags"]);
     assert_ne!(site.cluster.weir(&["resync", job, "shop.tags", "--check"]).code, 0);
@@ -109,5 +124,5 @@ fn enforced_foreign_keys_accept_ordinary_changes_and_park_only_the_rejected_tabl
     site.cluster.weir_json(&["cancel", job]);
     becomes(["0"], || site.server.sql("SELECT COUNT(*) FROM pg_tables WHERE tablename LIKE 'weir%'"));
     let keys = "SELECT COUNT(*) FROM pg_constraint WHERE contype = 'f' AND connamespace = 'copy'::regnamespace";
-    assert_eq!(site.server.sql(keys), ["6"]);
+    assert_eq!(site.server.sql(keys), ["8"]);
 }
