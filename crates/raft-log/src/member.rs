@@ -113,7 +113,7 @@ pub struct Member<M> {
     pub(crate) election_ticks: usize,
     /// The index of the last applied entry.
     pub(crate) applied: u64,
-    /// Publishes `applied` before any read barrier that covers it is answered.
+    /// Publishes `applied` while the state machine is locked, so that no reader sees a state that is newer than the index.
     pub(crate) progress: watch::Sender<u64>,
     /// The term of the last entry applied.
     pub(crate) applied_term: u64,

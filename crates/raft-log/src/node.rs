@@ -315,7 +315,8 @@ impl<M: StateMachine> Node<M> {
         self.status.clone()
     }
 
-    /// Returns a watch channel for the index of the last applied entry. The state always includes that entry.
+    /// Returns a watch channel for the index of the last applied entry. A later [`Node::read`] includes that entry, and an earlier
+    /// one includes no later entry. Reading the state while the index is borrowed can deadlock.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.clone()
     }

@@ -60,7 +60,6 @@ impl<M: StateMachine> Member<M> {
         self.apply(light.take_committed_entries())?;
         self.raft.advance_apply_to(self.applied);
 
-        self.progress.send_if_modified(|published| std::mem::replace(published, self.applied) != self.applied);
         self.finish_barriers();
         self.abandon_pending_unless_leading();
         Ok(())
@@ -102,8 +101,10 @@ impl<M: StateMachine> Member<M> {
     fn restore(&mut self, snapshot: &Snapshot) -> UserResult<()> {
         let metadata = snapshot.get_metadata();
         tracing::info!(index = metadata.index, bytes = snapshot.data.len(), "restoring the leader's snapshot");
-        self.machine.write().restore(&snapshot.data)?;
+        let mut machine = self.machine.write();
+        machine.restore(&snapshot.data)?;
         (self.applied, self.applied_term) = (metadata.index, metadata.term);
+        self.progress.send_replace(self.applied);
         Ok(())
     }
 
@@ -135,6 +136,7 @@ impl<M: StateMachine> Member<M> {
             (self.applied, self.applied_term) = (entry.index, entry.term);
             self.complete_proposal(entry, result, &mut answers);
         }
+        self.progress.send_replace(self.applied);
         // Release the lock before replying, since a proposer may read the state immediately.
         drop(machine);
         for (reply, result) in answers {

@@ -25,6 +25,27 @@ async fn the_only_member_serves_at_once() {
 }
 
 #[tokio::test]
+async fn the_applied_index_includes_every_command_that_a_reader_has_seen() {
+    const COMMANDS: usize = 300;
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_alone(dir.path()).unwrap();
+    node.serving().await.unwrap();
+    let first_index = *node.applied().borrow();
+    let reader = node.clone();
+    let reading = tokio::task::spawn_blocking(move || {
+        let index = reader.applied();
+        let mut seen = 0;
+        while seen < COMMANDS {
+            seen = reader.read(|ledger| ledger.commands.len());
+            let published = *index.borrow();
+            assert!(published >= first_index + seen as u64, "index {published} after {seen} commands");
+        }
+    });
+    propose(&node, 0, COMMANDS).await;
+    reading.await.unwrap();
+}
+
+#[tokio::test]
 async fn restarts_apply_every_command_once() {
     let dir = tempfile::tempdir().unwrap();
     let mut term = weir_types::ids::Term(0);
