@@ -8,6 +8,7 @@ use weir_types::dead_letters::ErrorMode;
 use weir_types::graph::{CalcSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
 use weir_types::ids::OperatorId;
 use weir_types::materialized;
+use weir_types::output::commits_one_state;
 use weir_types::update::ShadowRole;
 
 /// A sink does not wait for a barrier if checkpoints are further apart than this.
@@ -97,10 +98,10 @@ pub enum CopyRole {
     /// The source fails if its table is out of sync.
     #[default]
     Strict,
-    /// The source halts instead, and waits for a resync.
-    Repairable,
-    /// As `Repairable`, during a rebuild that does not read the table. The other tables continue if it halts.
-    Bystander,
+    /// The source halts instead, and waits for a resync. The other tables halt with it if barriers fall between transactions.
+    Coupled,
+    /// The source halts, and the other tables continue.
+    Independent,
     /// The source fills state that no sink reads yet, so the other tables need not wait for its copy.
     Background,
 }
@@ -123,14 +124,15 @@ impl OutputNeeds {
         let mut specs = graph.operators.iter().map(|operator| &operator.spec);
         let commits = materialized::has_tables(graph)
             || specs.any(|spec| matches!(spec, OperatorSpec::Sink(sink) if is_exactly_once(sink)));
+        let is_coupled = materialized::has_tables(graph) || commits_one_state(graph);
         let uids = graph.operators.iter().filter_map(|operator| operator.uid.as_deref());
         let shadowed: BTreeSet<&str> = uids.filter_map(ShadowRole::parse).map(|(_, original)| original).collect();
         let is_rebuilding = !shadowed.is_empty();
         let uid = graph.operator(source).and_then(|source| source.uid.as_deref()).unwrap_or_default();
         let role = match ShadowRole::parse(uid) {
             Some((ShadowRole::Replay | ShadowRole::Past, _)) => CopyRole::Background,
-            None if !graph.is_query() && !is_rebuilding => CopyRole::Repairable,
-            None if !graph.is_query() && !commits && !shadowed.contains(uid) => CopyRole::Bystander,
+            None if !graph.is_query() && !is_coupled && !shadowed.contains(uid) => CopyRole::Independent,
+            None if !graph.is_query() && !is_rebuilding => CopyRole::Coupled,
             // An update would take a halted table for a current one, so it must fail.
             _ => CopyRole::Strict,
         };

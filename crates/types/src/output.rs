@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::connector::settings::{OVERWRITE, PARKS_CHANGES};
 use crate::deployment::Placement;
 use crate::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec, SinkSpec};
 use crate::ids::{Attempt, BarrierId, ChainId, OperatorUid, Parallelism, SubtaskIndex};
@@ -158,7 +159,7 @@ pub struct CommittedSink {
 impl CommittedSink {
     /// Returns whether the sink replaces the contents of its table.
     pub fn overwrites(&self) -> bool {
-        self.table.has(&crate::connector::settings::OVERWRITE)
+        self.table.has(&OVERWRITE)
     }
 
     /// Returns the sinks in `graph` whose output is committed with snapshots.
@@ -175,6 +176,14 @@ impl CommittedSink {
         };
         graph.operators.iter().filter_map(sink).collect()
     }
+}
+
+/// Returns whether every commit of a job must show all of its tables at one state of the input, so that no table can wait alone.
+pub fn commits_one_state(graph: &JobGraph) -> bool {
+    graph.operators.iter().any(|operator| {
+        let OperatorSpec::Sink(SinkSpec { connector: table, .. }) = &operator.spec else { return false };
+        matches!(table.kind.output(table), Ok(Some(_))) && !table.has(&PARKS_CHANGES)
+    })
 }
 
 /// Sanitises a uid for use in file names and ids. A uid from a user's hint can contain characters that these do not

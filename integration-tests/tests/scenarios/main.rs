@@ -234,7 +234,7 @@ fn a_captured_database_is_replicated_beside_its_job() {
     let Some(servers) = Servers::new() else { return };
     let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [0]},
         "setup": {"source": "PostgresCdc", "operation": "Group", "sink_mode": "Upsert"},
-        "steps": [{"Replicate": "AllTaskManagers"}]}"#;
+        "steps": [{"Replicate": ["Enforced", "AllTaskManagers"]}]}"#;
     run_script(&servers, script);
 }
 

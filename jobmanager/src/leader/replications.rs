@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use weir_connector_control::jdbc::parking;
 use weir_connector_control::replication::{
-    Constraints, Obstacles, all_problems, check_not_prefilled, drop_retired, evolve, must_prune, retry_parked_targets,
-    unpublish_unused,
+    AddedRules, Constraints, Obstacles, added_rules, all_problems, check_not_prefilled, drop_retired, evolve,
+    must_prune, retry_parked_targets, unpublish_unused,
 };
 use weir_connector_kinds::replication::{Replication, endpoints, is_fault_of_table, parks_tables};
 use weir_coordination::metadata::{JobRecord, UpdateState};
@@ -28,6 +28,8 @@ const POLL_INTERVAL_MS: u64 = 3000;
 const DROP_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(10);
 /// The time for applying parked changes, which can be the whole copy of a table.
 const RETRY_TIMEOUT: std::time::Duration = std::time::Duration::from_hours(1);
+/// The time for listing the triggers and the policies of the targets.
+const RULES_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// The number of consecutive failed resyncs after which a table is parked for a transient cause. They take about a minute.
 const TRANSIENT_FAILURES_MAX: u32 = 5;
 
@@ -46,6 +48,8 @@ pub(super) enum SourceStatus {
     /// The plan has all tables that it can have. The error describes the others, or an object that could not be dropped.
     Current(Option<Error>),
     Changed,
+    /// These tables must be parked, although their writes have not failed.
+    Obstructed(Obstacles),
     /// The job must fail with this error.
     Forbidden(Error),
 }
@@ -110,14 +114,16 @@ impl SourceWatch {
         failed_resyncs: u32,
     ) -> KnownFailures {
         self.has_changed = false;
-        for (table, cause) in lost {
-            if self.failed.0.insert(table.clone(), cause.clone()).is_none() {
-                self.parking.on_failure(now, std::slice::from_ref(table), cause);
-            }
-        }
+        lost.iter().for_each(|(table, cause)| self.record_failure(now, table, cause));
         let (mut blocked, retried) = self.waiting(now, job);
         blocked.0.extend(self.failed.0.clone());
         KnownFailures { blocked, retried, is_overdue: failed_resyncs >= TRANSIENT_FAILURES_MAX }
+    }
+
+    fn record_failure(&mut self, now: Millis, table: &String, cause: &Error) {
+        if self.failed.0.insert(table.clone(), cause.clone()).is_none() {
+            self.parking.on_failure(now, std::slice::from_ref(table), cause);
+        }
     }
 
     /// Notes the outcome of that planning.
@@ -158,6 +164,11 @@ impl SourceWatch {
         self.is_polling = false;
         self.due = now.plus(POLL_INTERVAL_MS);
         self.has_changed = matches!(polled.status, Ok(SourceStatus::Changed));
+        if let Ok(SourceStatus::Obstructed(obstacles)) = &polled.status {
+            for (table, cause) in &obstacles.0 {
+                self.record_failure(now, table, cause);
+            }
+        }
         if let Ok(SourceStatus::Current(problem)) = &polled.status {
             self.parking.forget(&polled.retried);
             if problem.is_none() {
@@ -196,7 +207,16 @@ async fn examine(graph: &JobGraph, blocked: Obstacles, is_clean: bool) -> Result
             tokio::time::timeout(RETRY_TIMEOUT, Box::pin(retry_parked_targets((from, to), &replication, &sinks)));
         parked = retrying.await.unwrap_or_else(|_| Err(Error::unavailable("the target does not respond")));
     }
+    // A target that does not respond is reported by its sinks.
+    let rules = tokio::time::timeout(RULES_TIMEOUT, Box::pin(added_rules((from, to), &replication))).await;
+    let AddedRules { repeated_trigger, hiding } = rules.ok().and_then(Result::ok).unwrap_or_default();
+    // A job needs one table.
+    if parks_tables(graph) && (1..replication.tables.len()).contains(&hiding.0.len()) {
+        return Ok(SourceStatus::Obstructed(hiding));
+    }
     let problems = [
+        repeated_trigger,
+        hiding.check().err(),
         dropped.err(),
         parked.unwrap_or_else(Some),
         evolution.withheld.report(),

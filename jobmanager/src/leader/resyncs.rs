@@ -103,7 +103,7 @@ impl Resyncs {
         let PolledSource { job, attempt, status, .. } = polled;
         match status {
             Ok(SourceStatus::Current(problem)) => cx.set_replication_problem(&job, problem),
-            Ok(SourceStatus::Changed) => {}
+            Ok(SourceStatus::Changed | SourceStatus::Obstructed(_)) => {}
             Ok(SourceStatus::Forbidden(error)) => {
                 cx.dispatch(CoreEvent::Schedule(scheduler::Event::Broken(job, attempt, error)))
             }

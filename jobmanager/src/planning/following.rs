@@ -11,7 +11,7 @@ use weir_connector_kinds::replication::{PlannedTypes, ReplicatedTable, Replicati
 use weir_coordination::metadata::{JobRecord, NewUpdate};
 use weir_types::graph::{JobGraph, Operator, OperatorSpec, SourceSpec};
 use weir_types::ids::OperatorUid;
-use weir_types::output::CommittedSink;
+use weir_types::output::commits_one_state;
 use weir_types::{Error, Result};
 
 use super::resyncs::ResyncOrder;
@@ -142,7 +142,7 @@ impl Follower<'_> {
         }
         let graph = &self.order.job.graph;
         let is_resumed = scans(graph).any(|(_, scan)| scan.connector.is_halted());
-        if !CommittedSink::of(graph).is_empty() {
+        if commits_one_state(graph) {
             // Such a job copies all of its tables or none.
             self.constraints.copied.extend(evolution.continued);
         } else if self.order.is_automatic && !is_resumed {

@@ -9,7 +9,7 @@
 //!
 //! Invariant: every method ends with the last change of each key, so a replay cannot affect the result.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use weir_connector_kinds::replication::is_fault_of_table;
 use weir_database_client::{ForeignKey, Session, TableName, is_caused_by_rows, is_lock_timeout, parents_first};
@@ -17,7 +17,7 @@ use weir_types::{Code, Error, Result};
 
 use super::apply::{REJECTIONS_MAX, attempt_unless};
 use super::spelling::{self, OtherSpelling};
-use super::staged_changes::StagedChanges;
+use super::staged_changes::{StagedChanges, StatementPart};
 
 /// The changes of a table, with the foreign keys that reference it.
 pub(super) struct LinkedChanges<'a> {
@@ -34,6 +34,31 @@ pub(super) struct Reference {
     acts_on_update: bool,
 }
 
+impl Reference {
+    /// Returns whether the child has a row with one of `values` that its `changes` leave as it is.
+    async fn is_used(&self, session: &mut Session, values: &str, changes: Option<&StagedChanges<'_>>) -> Result<bool> {
+        // Most commits release no value, and the child may lack an index for the second query.
+        if !finds_row(session, &format!("SELECT 1 FROM ({values}) AS weir_released")).await? {
+            return Ok(false);
+        }
+        let dialect = session.dialect();
+        let child = dialect.quote_table(&self.child);
+        let own = dialect.quote_list(&Vec::from_iter(self.key.columns.iter().map(|(own, _)| own.clone())));
+        let changes = changes.filter(|changes| !changes.key().is_empty());
+        let is_replaced = changes.map_or_else(|| "false".to_owned(), |changes| changes.replaces_reference(&self.key));
+        finds_row(session, &format!("SELECT 1 FROM {child} WHERE ({own}) IN ({values}) AND NOT {is_replaced}")).await
+    }
+}
+
+/// The effect of a foreign key's action on its child.
+pub(super) enum Action {
+    /// The child's own changes have the same effect, or there is none.
+    Confirmed,
+    /// It would change rows whose referenced values only pass to other rows of the parent.
+    OnMovedValues,
+    Unconfirmed,
+}
+
 impl LinkedChanges<'_> {
     /// Returns whether a referenced value can pass from one staged key to another.
     fn can_move(&self, reference: &Reference) -> bool {
@@ -47,41 +72,44 @@ impl LinkedChanges<'_> {
         reference.acts_on_update && self.can_move(reference)
     }
 
-    /// Returns whether the action of a reference would change a row of its child in a way that the child's own `changes` do not.
-    pub(super) async fn acts_beyond(
+    /// Finds out whether the action of a reference would change a row of its child in a way that the child's own `changes` do not.
+    pub(super) async fn action_on(
         &self,
         session: &mut Session,
         reference: &Reference,
         changes: Option<&StagedChanges<'_>>,
-    ) -> Result<bool> {
-        let Reference { child, key, acts_on_delete, .. } = reference;
+    ) -> Result<Action> {
+        let Reference { key, acts_on_delete, .. } = reference;
         let updates = self.updates_child(reference);
         if !self.is_keyed() || !(*acts_on_delete || updates) {
-            return Ok(false);
+            return Ok(Action::Confirmed);
         }
-        // Most commits release no value, and the child may lack an index for the following queries.
         let released = self.changes.released_values(key, *acts_on_delete, updates);
-        if !finds_row(session, &format!("SELECT 1 FROM ({released}) AS weir_released")).await? {
-            return Ok(false);
+        if !reference.is_used(session, &released, changes).await? {
+            // A written row may mean the new owner of a value that can move.
+            let written = changes.filter(|it| !it.key().is_empty() && !self.can_move(reference));
+            return match written.and_then(|changes| changes.written_references(key, &released)) {
+                Some(query) if finds_row(session, &query).await? => Ok(Action::Unconfirmed),
+                _ => Ok(Action::Confirmed),
+            };
         }
-        let dialect = session.dialect();
-        let own = dialect.quote_list(&Vec::from_iter(key.columns.iter().map(|(own, _)| own.clone())));
-        let changes = changes.filter(|changes| !changes.key().is_empty());
-        let is_replaced = changes.map_or_else(|| "false".to_owned(), |changes| changes.replaces_reference(key));
-        let stored =
-            format!("SELECT 1 FROM {} WHERE ({own}) IN ({released}) AND NOT {is_replaced}", dialect.quote_table(child));
-        // A written row may mean the new owner of a value that can move.
-        let written =
-            changes.filter(|_| !self.can_move(reference)).and_then(|it| it.written_references(key, &released));
-        for query in std::iter::once(stored).chain(written) {
-            if finds_row(session, &query).await? {
-                return Ok(true);
+        match self.changes.written_values(key).filter(|_| self.can_move(reference)) {
+            Some(written) if !reference.is_used(session, &format!("{released} EXCEPT {written}"), changes).await? => {
+                Ok(Action::OnMovedValues)
             }
+            _ => Ok(Action::Unconfirmed),
         }
-        Ok(false)
     }
 
-    fn is_keyed(&self) -> bool {
+    /// Returns whether `ON DELETE` may act on a row for which `ON UPDATE` is meant. A changed key arrives as a delete and a write.
+    pub(super) async fn may_confuse_actions(&self, session: &mut Session, reference: &Reference) -> Result<bool> {
+        if !(self.is_keyed() && reference.acts_on_delete && reference.acts_on_update) {
+            return Ok(false);
+        }
+        reference.is_used(session, &self.changes.values_of_changed_keys(&reference.key), None).await
+    }
+
+    pub(super) fn is_keyed(&self) -> bool {
         !self.changes.key().is_empty()
     }
 
@@ -89,7 +117,7 @@ impl LinkedChanges<'_> {
         self.references.iter().map(|reference| (reference.child.clone(), reference.key.clone())).collect()
     }
 
-    fn write(&self) -> String {
+    pub(super) fn write(&self) -> String {
         self.changes.write(OtherSpelling::Reject)
     }
 }
@@ -135,19 +163,31 @@ async fn references(session: &mut Session, parent: &TableName) -> Result<Vec<Ref
     Ok(parts.chunk_by(|one, next| one[0] == next[0]).map(reference).collect())
 }
 
+/// Returns the tables that a change of `table` can reach through the actions of foreign keys.
+pub(super) async fn reached_by_actions(session: &mut Session, table: &TableName) -> Result<Vec<TableName>> {
+    let dialect = session.dialect();
+    let query = format!(
+        "WITH RECURSIVE reached (id) AS (SELECT to_regclass({})::oid UNION SELECT coalesce(pg_partition_root(conrelid), conrelid)::oid
+            FROM pg_constraint JOIN reached ON confrelid = id
+            WHERE contype = 'f' AND (confdeltype NOT IN ('a', 'r') OR confupdtype NOT IN ('a', 'r')))
+         SELECT nspname, relname FROM reached JOIN pg_class c ON c.oid = id JOIN pg_namespace n ON n.oid = relnamespace",
+        dialect.literal(&dialect.quote_table(table))
+    );
+    let rows = session.text_rows(&query).await?.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok());
+    Ok(rows.map(|[schema, name]| TableName::new(&schema, &name)).collect())
+}
+
 /// Applies all changes of `tables`, which are ordered with parents first, or else none. Returns the reason for a rejection.
 pub(super) async fn apply(session: &mut Session, tables: &[&LinkedChanges<'_>]) -> Result<Option<Error>> {
-    let targets: BTreeSet<TableName> = tables.iter().map(|table| table.changes.target()).collect();
-    // One statement cannot change a row twice.
-    let can_be_joined = targets.len() == tables.len();
+    let can_be_joined = can_be_joined(tables);
     let must_be_joined = can_be_joined && updates_keys(tables) && !would_cascade_wrongly(session, tables).await?;
-    let mut statements = if must_be_joined { simultaneous(tables) } else { stepwise(tables) };
+    let mut statements = if must_be_joined { simultaneous(tables, &BTreeMap::new()) } else { stepwise(tables) };
     let Some(mut error) = attempt(session, &statements).await? else { return Ok(None) };
     if !is_caused_by_rows(&error) || !can_be_joined {
         return Ok(Some(error));
     }
     if !must_be_joined && !would_cascade_wrongly(session, tables).await? {
-        let simultaneous = simultaneous(tables);
+        let simultaneous = simultaneous(tables, &BTreeMap::new());
         match attempt(session, &simultaneous).await? {
             None => return Ok(None),
             Some(cause) if is_caused_by_rows(&cause) => (statements, error) = (simultaneous, cause),
@@ -180,11 +220,16 @@ pub(super) async fn attempt(session: &mut Session, statements: &[String]) -> Res
     attempt_unless(session, statements, is_of_table).await
 }
 
+/// Returns whether the tables have different targets, because one statement cannot change a row twice.
+pub(super) fn can_be_joined(tables: &[&LinkedChanges<'_>]) -> bool {
+    tables.iter().map(|table| table.changes.target()).collect::<BTreeSet<_>>().len() == tables.len()
+}
+
 fn is_of_table(error: &Error) -> bool {
     is_fault_of_table(error) || is_lock_timeout(error)
 }
 
-fn is_conflict(error: &Error) -> bool {
+pub(super) fn is_conflict(error: &Error) -> bool {
     error.code == Code::AlreadyExists
 }
 
@@ -218,21 +263,31 @@ fn updates_keys(tables: &[&LinkedChanges<'_>]) -> bool {
     })
 }
 
-fn simultaneous(tables: &[&LinkedChanges<'_>]) -> Vec<String> {
-    let keyed = || tables.iter().filter(|table| table.is_keyed());
-    let parts = keyed().map(|table| table.changes.delete(&[])).chain(tables.iter().map(|table| table.write()));
-    let parts: Vec<String> =
-        parts.enumerate().map(|(index, part)| format!("weir_{index} AS ({part} RETURNING 1)")).collect();
-    // Reading the results runs the deletes first, so that they release the values of unique keys.
-    let counts: Vec<String> = (0..parts.len()).map(|index| format!("(SELECT count(*) FROM weir_{index})")).collect();
-    let mut statements = vec![format!("WITH {} SELECT {}", parts.join(", "), counts.join(" + "))];
+/// Returns the statements that apply the changes of `tables` at once. A target among the `replacements` has its own parts.
+pub(super) fn simultaneous(
+    tables: &[&LinkedChanges<'_>],
+    replacements: &BTreeMap<TableName, Vec<StatementPart>>,
+) -> Vec<String> {
+    let others = || tables.iter().filter(|table| !replacements.contains_key(&table.changes.target()));
+    let deletes = others().filter(|table| table.is_keyed()).map(|table| table.changes.delete(&[]));
+    let parts = deletes.chain(others().map(|table| table.write())).enumerate();
+    let parts = parts.map(|(index, part)| (format!("weir_{index}"), format!("{part} RETURNING 1")));
+    let parts: Vec<_> = parts.chain(replacements.values().flatten().cloned()).collect();
+    let mut statements = vec![in_one_statement(&parts)];
     // ON UPDATE CASCADE runs after that statement.
     statements.extend(tables.iter().filter(|table| is_updated_by(table, tables)).map(|table| table.write()));
     statements
 }
 
+pub(super) fn in_one_statement(parts: &[StatementPart]) -> String {
+    let definitions: Vec<String> = parts.iter().map(|(name, part)| format!("{name} AS ({part})")).collect();
+    // Reading the results runs the parts in their order, so that the deletes release the values of unique keys.
+    let counts: Vec<String> = parts.iter().map(|(name, _)| format!("(SELECT count(*) FROM {name})")).collect();
+    format!("WITH {} SELECT {}", definitions.join(", "), counts.join(" + "))
+}
+
 /// Returns whether a deleted row can leave a referenced value to a written one, whose children the delete would then change.
-async fn would_cascade_wrongly(session: &mut Session, tables: &[&LinkedChanges<'_>]) -> Result<bool> {
+pub(super) async fn would_cascade_wrongly(session: &mut Session, tables: &[&LinkedChanges<'_>]) -> Result<bool> {
     for table in tables.iter().filter(|table| table.is_keyed()) {
         for reference in table.references.iter().filter(|it| it.acts_on_delete && table.can_move(it)) {
             if finds_row(session, &table.changes.inherited_values(&reference.key)).await? {
@@ -243,11 +298,11 @@ async fn would_cascade_wrongly(session: &mut Session, tables: &[&LinkedChanges<'
     Ok(false)
 }
 
-/// Returns whether a query has a row, or cannot be run because of a table.
+/// Returns whether a query has a row, or cannot be run because of a table. A lock remains an error.
 async fn finds_row(session: &mut Session, query: &str) -> Result<bool> {
     session.execute("SAVEPOINT weir_query").await?;
     let is_found = match session.strings(&format!("{query} LIMIT 1")).await {
-        Err(error) if is_of_table(&error) => true,
+        Err(error) if is_fault_of_table(&error) => true,
         rows => !rows?.is_empty(),
     };
     session.execute("ROLLBACK TO SAVEPOINT weir_query; RELEASE SAVEPOINT weir_query").await?;

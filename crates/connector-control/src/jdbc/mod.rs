@@ -11,6 +11,7 @@ pub mod parked_changes;
 pub mod parking;
 pub mod rejected_rows;
 mod related;
+mod replaced_rows;
 mod restored_ranges;
 pub mod spelling;
 mod staged_changes;

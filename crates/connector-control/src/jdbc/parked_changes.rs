@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use weir_database_client::{ColumnDescription, Dialect, Session, TableDescription, TableName};
+use weir_database_client::{ColumnDescription, Dialect, Session, TableDescription, TableName, is_lock_timeout};
 use weir_types::ids::truncated;
 use weir_types::{Code, Error, Result};
 use xxhash_rust::xxh3::xxh3_64;
@@ -32,6 +32,9 @@ pub struct ParkedChanges {
     pub(super) range: StagedRange,
     /// The cause of the last rejection. It quotes no value, because every user can read a comment.
     pub(crate) reason: String,
+    /// Whether a lock has ended the last attempt.
+    #[serde(default)]
+    pub(super) is_locked_out: bool,
     /// The time of the next attempt, since 1970.
     due_ms: i64,
 }
@@ -89,7 +92,7 @@ impl ParkedChanges {
         };
         let table = Self::table_of(&target);
         session.execute(&format!("CREATE TABLE {table} (LIKE {} INCLUDING INDEXES)", staged.staging())).await?;
-        let mut parked = Self { range, reason: String::new(), due_ms: 0 };
+        let mut parked = Self { range, reason: String::new(), is_locked_out: false, due_ms: 0 };
         parked.append(session, staged).await.map(|()| parked)
     }
 
@@ -148,6 +151,7 @@ impl ParkedChanges {
             tracing::warn!(table = %self.range.target_table(), error = %cause, "the changes of a table are parked");
         }
         self.reason = reason;
+        self.is_locked_out = is_lock_timeout(cause);
         self.due_ms = chrono::Utc::now().timestamp_millis().saturating_add(pause.as_millis() as i64);
         session.execute(&self.comment()).await
     }

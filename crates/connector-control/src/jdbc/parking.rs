@@ -6,36 +6,41 @@
 //! Invariant: a table either has all of its committed changes, or none since it was parked.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use weir_connector_kinds::jdbc::TABLE_NAME;
-use weir_database_client::{Dialect, Session, TableName};
-use weir_types::connector::settings::EVERY_CHANGE;
+use weir_database_client::{Dialect, Session, TableName, is_lock_timeout};
+use weir_types::connector::settings::{EVERY_CHANGE, PARKS_CHANGES};
 use weir_types::graph::ConnectorSpec;
 use weir_types::{Error, Result};
 
 use super::commit::staged_columns;
-use super::joint_changes::{self, LinkedChanges};
+use super::joint_changes::{self, Action, LinkedChanges};
 use super::parked_changes::ParkedChanges;
+use super::replaced_rows;
 use super::staged_changes::StagedChanges;
 
 /// Parked changes wait this many times as long as their last attempt took, because an attempt delays the other tables.
 const PAUSE_FACTOR: u32 = 5;
+/// Once a lock has outlasted its timeout, the further attempts of this commit and of later ones hardly wait for locks.
+const SHORTEN_LOCK_WAITS: &str = "SET LOCAL lock_timeout = '100ms'";
 
 /// Makes the commits of a replication's sink park the changes that its target rejects. Such a sink follows the history of its
-/// source, so it must receive every change, which no other JDBC sink does.
+/// source, so it must receive every change.
 pub fn enable(sink: &mut ConnectorSpec) {
+    sink.set(&PARKS_CHANGES, &());
     sink.set(&EVERY_CHANGE, &());
 }
 
 /// Reverts [`enable`].
 pub fn disable(table: &mut ConnectorSpec) {
+    table.unset(&PARKS_CHANGES);
     table.unset(&EVERY_CHANGE);
 }
 
 /// Returns whether a table has been [`enable`]d. That has an effect only if it is written exactly once.
 pub fn is_enabled(table: &ConnectorSpec) -> bool {
-    table.kind == weir_connector_kinds::jdbc::KIND && table.has(&EVERY_CHANGE)
+    table.has(&PARKS_CHANGES)
 }
 
 /// Returns the name of a sink's target as the job declares it.
@@ -81,10 +86,14 @@ impl Parking {
         let tables = joint_changes::link(session, &changes).await?;
         let is_tried = |index: &usize| is_due || !parked.contains_key(&tables[*index].changes.target());
         let tried: Vec<usize> = (0..tables.len()).filter(is_tried).collect();
-        let mut selection =
-            Selection { session, targets: &self.targets, tables: &tables, unapplied: (0..tables.len()).collect() };
+        let guarded = self.guarded_children(session, &tables).await?;
+        if parked.values().any(|table| table.is_locked_out) {
+            session.execute(SHORTEN_LOCK_WAITS).await?;
+        }
+        let unapplied = (0..tables.len()).collect();
+        let mut selection = Selection { session, guarded, tables: &tables, unapplied, lock_waits: Duration::ZERO };
         let rejections = selection.apply_acceptable(tried.clone()).await?;
-        let pause = started.elapsed() * PAUSE_FACTOR;
+        let pause = started.elapsed().saturating_sub(selection.lock_waits) * PAUSE_FACTOR;
         for index in tried {
             let changes = &tables[index].changes;
             match (parked.remove(&changes.target()), rejections.get(&index)) {
@@ -101,15 +110,39 @@ impl Parking {
         }
         Ok(())
     }
+
+    /// Returns the children of `tables` that are replicated, or through which a foreign key action can reach a replicated table.
+    /// A child that has left the job has outdated rows, whose own children the source may have kept.
+    async fn guarded_children(
+        &self,
+        session: &mut Session,
+        tables: &[LinkedChanges<'_>],
+    ) -> Result<BTreeSet<TableName>> {
+        let is_replicated = |table: &TableName| {
+            self.targets.iter().any(|it| it.name == table.name && (it.schema.is_none() || it.schema == table.schema))
+        };
+        let children: BTreeSet<_> = tables.iter().flat_map(|table| &table.references).map(|it| &it.child).collect();
+        let mut guarded = BTreeSet::new();
+        for child in children {
+            if is_replicated(child)
+                || joint_changes::reached_by_actions(session, child).await?.iter().any(is_replicated)
+            {
+                guarded.insert(child.clone());
+            }
+        }
+        Ok(guarded)
+    }
 }
 
 /// The search for the tables whose changes can be applied. It refers to them by their indexes.
 struct Selection<'s, 'a> {
     session: &'s mut Session,
-    /// The declared targets of all replicated tables.
-    targets: &'s [TableName],
+    /// The tables whose rows no foreign key action may change, unless their own changes do the same.
+    guarded: BTreeSet<TableName>,
     tables: &'s [LinkedChanges<'a>],
     unapplied: BTreeSet<usize>,
+    /// The duration of the first attempt that a lock has ended. It does not lengthen the pause, because no retry waits that long.
+    lock_waits: Duration,
 }
 
 impl Selection<'_, '_> {
@@ -148,51 +181,94 @@ impl Selection<'_, '_> {
 
     /// Applies all changes of some tables, or else returns the reason.
     async fn attempt(&mut self, selected: &[usize]) -> Result<Option<Error>> {
-        if let Some(error) = self.unconfirmed_action(selected).await? {
-            return Ok(Some(error));
-        }
-        let tables: Vec<_> = selected.iter().map(|table| &self.tables[*table]).collect();
+        let started = Instant::now();
         self.session.execute("SAVEPOINT weir_tables; SET CONSTRAINTS ALL DEFERRED").await?;
-        let mut rejection = joint_changes::apply(self.session, &tables).await?;
-        if rejection.is_none() {
-            rejection = joint_changes::attempt(self.session, &["SET CONSTRAINTS ALL IMMEDIATE".to_owned()]).await?;
-        }
+        let rejection = match self.apply(selected).await {
+            Err(error) if is_lock_timeout(&error) => Some(error),
+            result => result?,
+        };
         if rejection.is_some() {
             self.session.execute("ROLLBACK TO SAVEPOINT weir_tables").await?;
         } else {
             self.unapplied.retain(|table| !selected.contains(table));
         }
         self.session.execute("RELEASE SAVEPOINT weir_tables").await?;
+        if rejection.as_ref().is_some_and(is_lock_timeout) && self.lock_waits.is_zero() {
+            self.lock_waits = started.elapsed();
+            self.session.execute(SHORTEN_LOCK_WAITS).await?;
+        }
         Ok(rejection)
     }
 
+    /// Like [`Selection::attempt`], but the caller must undo a rejected attempt.
+    async fn apply(&mut self, selected: &[usize]) -> Result<Option<Error>> {
+        let tables: Vec<_> = selected.iter().map(|table| &self.tables[*table]).collect();
+        let mut replaced = BTreeSet::new();
+        let mut rejection = self.unconfirmed_action(selected, &mut replaced).await?;
+        if rejection.is_none() {
+            rejection = joint_changes::apply(self.session, &tables).await?;
+        }
+        if let Some(cause) = rejection.take_if(|error| !replaced.is_empty() || joint_changes::is_conflict(error)) {
+            rejection = replaced_rows::apply(self.session, &tables, &replaced, cause).await?;
+        }
+        match rejection {
+            None => joint_changes::attempt(self.session, &["SET CONSTRAINTS ALL IMMEDIATE".to_owned()]).await,
+            rejection => Ok(rejection),
+        }
+    }
+
     /// Rejects the tables if an action such as `ON DELETE CASCADE` would change a replicated row that their own changes do not.
-    /// The log has the effects of the source's actions, so such a row is outdated, or the source lacks the foreign key.
-    async fn unconfirmed_action(&mut self, selected: &[usize]) -> Result<Option<Error>> {
+    /// The log has the effects of the source's actions, so such a row is outdated, or the source lacks the foreign key. If
+    /// replacing the rows of some parents avoids all such actions, `replaced` receives these parents.
+    async fn unconfirmed_action(
+        &mut self,
+        selected: &[usize],
+        replaced: &mut BTreeSet<TableName>,
+    ) -> Result<Option<Error>> {
         let tables = self.tables;
-        let changes_of = |target: &TableName| {
-            selected.iter().map(|index| &tables[*index].changes).find(|changes| changes.target() == *target)
+        let changes_of = |target: &TableName, among: &[usize]| {
+            among.iter().map(|index| &tables[*index].changes).find(|changes| changes.target() == *target)
         };
-        let is_replicated = |table: &TableName| {
-            self.targets.iter().any(|it| it.name == table.name && (it.schema.is_none() || it.schema == table.schema))
-        };
-        for index in &self.unapplied {
+        let unapplied = Vec::from_iter(self.unapplied.iter().copied());
+        let mut parents = BTreeSet::new();
+        let mut avoidable = None;
+        for index in &unapplied {
             let table = &tables[*index];
             let parent = table.changes.target();
-            for reference in table.references.iter().filter(|reference| is_replicated(&reference.child)) {
+            for reference in &table.references {
                 let child = &reference.child;
+                let changes = changes_of(child, selected);
                 if !selected.contains(index) {
-                    if changes_of(child).is_some() && table.updates_child(reference) {
+                    if changes.is_some() && table.updates_child(reference) {
                         return Ok(Some(dependence(child, &parent)));
                     }
-                } else if table.acts_beyond(self.session, reference, changes_of(child)).await? {
+                } else if !self.guarded.contains(child) {
+                    if table.may_confuse_actions(self.session, reference).await? {
+                        return Ok(Some(ambiguous_delete(&parent, child)));
+                    }
+                } else {
                     let mut error = dependence(&parent, child);
-                    error.message.push_str("; if the source no longer has that foreign key, drop it in the target too");
-                    return Ok(Some(error));
+                    match table.action_on(self.session, reference, changes).await? {
+                        Action::Confirmed => {}
+                        Action::OnMovedValues => {
+                            parents.insert(parent.clone());
+                            avoidable = Some(error);
+                        }
+                        Action::Unconfirmed if changes.is_none() && changes_of(child, &unapplied).is_some() => {
+                            return Ok(Some(error));
+                        }
+                        Action::Unconfirmed => {
+                            error
+                                .message
+                                .push_str("; if the source no longer has that foreign key, drop it in the target too");
+                            return Ok(Some(error));
+                        }
+                    }
                 }
             }
         }
-        Ok(None)
+        *replaced = parents;
+        Ok(avoidable)
     }
 }
 
@@ -200,6 +276,14 @@ const DEPENDENCE: &str = "a foreign key makes table";
 
 fn dependence(table: &TableName, other: &TableName) -> Error {
     Error::invalid(format!("{DEPENDENCE} \"{}\" wait for the changes of table \"{}\"", table.name, other.name))
+}
+
+fn ambiguous_delete(parent: &TableName, child: &TableName) -> Error {
+    Error::invalid(format!(
+        "the key of a row of \"{}\" may have changed, and its delete would act on table \"{}\", which is not replicated; \
+         change the key in the target too, or delete the row there",
+        parent.name, child.name
+    ))
 }
 
 fn violates_foreign_key(error: &Error) -> bool {

@@ -1,6 +1,6 @@
 //! Finds the sinks of a job whose tables are connected by foreign keys. Separate writers would violate those keys.
 //!
-//! A replication that commits one table together with others must commit all that it can, because only a commit can then park one.
+//! A replication that [parks](super::parking) changes commits all tables that it can, also while those with foreign keys are absent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -42,7 +42,7 @@ pub(super) async fn related_sinks(sinks: &[&ConnectorSpec]) -> Result<Vec<usize>
             may_stage.insert(schema, true);
         }
         for (index, name) in group.iter().zip(&names) {
-            if connected.is_empty() || !parks(index) {
+            if !parks(index) {
                 continue;
             }
             if !may_stage.contains_key(&name.schema) {

@@ -13,6 +13,9 @@ pub(super) const SUPERSEDED: i8 = KIND_MODULUS;
 /// The number that is added to the state of a change that the database has rejected.
 pub(super) const REJECTED: i8 = 2 * KIND_MODULUS;
 
+/// The name and the text of a part of a `WITH` statement.
+pub(super) type StatementPart = (String, String);
+
 /// Changes in one staging table.
 #[derive(Clone)]
 pub(super) struct StagedChanges<'a> {
@@ -97,6 +100,31 @@ impl StagedChanges<'_> {
         self.delete_from(&target, &conditions.join(" AND "))
     }
 
+    /// Returns the parts of a statement for PostgreSQL that deletes the rows of all changed keys, and then inserts the written
+    /// ones. Their names begin with `name`. A row that has existed retains its values in the `kept` columns. It requires a key.
+    pub(super) fn replacement(&self, name: &str, kept: &[String]) -> Vec<StatementPart> {
+        let dialect = self.dialect;
+        let target = dialect.quote_table(&self.target());
+        let staged = names(self.columns);
+        let of = |table: &str, columns: &[String]| -> Vec<String> {
+            columns.iter().map(|column| format!("{table}.{}", dialect.quote(column))).collect()
+        };
+        let insert = |kept: &[String], rows: String| {
+            let columns = [&staged, kept].concat();
+            let head = StatementFrame::insert(dialect, &self.target(), &columns, &Conflict::Fail).head;
+            let values = [of("weir_changes", &staged), of(name, kept)].concat().join(", ");
+            format!("{head}SELECT {values} FROM {rows} AND weir_rank = 1 AND weir_state = 0 RETURNING 1")
+        };
+        let changes = self.ranked(&staged);
+        let old_row = format!("{name} WHERE {}", self.has_key_of(name));
+        let delete = self.delete_from(&target, &format!("weir_rank = 1 AND {}", self.has_same_key()));
+        vec![
+            (name.to_owned(), format!("{delete} RETURNING {target}.*")),
+            (format!("{name}_again"), insert(kept, format!("{changes}, {old_row}"))),
+            (format!("{name}_new"), insert(&[], format!("{changes} WHERE NOT EXISTS (SELECT FROM {old_row})"))),
+        ]
+    }
+
     /// Returns the query for the values in the columns that `key` references, of the stored rows that the changes delete if
     /// `deletes` is set, and of those whose values they change if `updates` is set. It requires a key and PostgreSQL.
     pub(super) fn released_values(&self, key: &ForeignKey, deletes: bool, updates: bool) -> String {
@@ -117,6 +145,26 @@ impl StagedChanges<'_> {
             columns(&target),
             self.ranked(&staged),
             self.has_same_key()
+        )
+    }
+
+    /// Returns the query for the values of the written rows in the columns that `key` references, if these are staged.
+    pub(super) fn written_values(&self, key: &ForeignKey) -> Option<String> {
+        let staged = names(self.columns);
+        let columns: Vec<String> = key.columns.iter().map(|(_, referenced)| referenced.clone()).collect();
+        columns.iter().all(|column| staged.contains(column)).then(|| {
+            let columns = self.dialect.quote_list(&columns);
+            format!("SELECT {columns} FROM {} WHERE weir_rank = 1 AND weir_state = 0", self.ranked(&staged))
+        })
+    }
+
+    /// Like [`StagedChanges::released_values`], for the deletes that a write follows directly, as in the change of a key.
+    pub(super) fn values_of_changed_keys(&self, key: &ForeignKey) -> String {
+        format!(
+            "{} AND EXISTS (SELECT FROM {} AS weir_next WHERE weir_next.weir_writer = weir_changes.weir_writer \
+             AND weir_next.weir_row = weir_changes.weir_row + 1 AND weir_next.weir_state = 0)",
+            self.released_values(key, true, false),
+            self.staging()
         )
     }
 
@@ -268,11 +316,15 @@ impl StagedChanges<'_> {
 
     /// Returns the condition that a row of the target has the key of a row of `weir_changes`.
     fn has_same_key(&self) -> String {
-        let target = self.dialect.quote_table(&self.target());
+        self.has_key_of(&self.dialect.quote_table(&self.target()))
+    }
+
+    /// Like [`StagedChanges::has_same_key`], for a relation that has the columns of the target.
+    fn has_key_of(&self, relation: &str) -> String {
         let mut conditions = Vec::new();
         for column in self.key() {
             let [existing, staged] =
-                [&target, "weir_changes"].map(|table| format!("{table}.{}", self.dialect.quote(&column.name)));
+                [relation, "weir_changes"].map(|table| format!("{table}.{}", self.dialect.quote(&column.name)));
             conditions.push(format!("{existing} = {staged}"));
             if spelling::has_spellings(column) {
                 conditions.push(spelling::same(column, &existing, &staged));

@@ -13,7 +13,8 @@ use weir_types::graph::ConnectorSpec;
 use weir_types::output::{AT_LEAST_ONCE, DELIVERY_GUARANTEE};
 use weir_types::{Code, Error, Result};
 
-use super::{discovery, parked_targets};
+use super::target_rules::{HIDING_TABLES, hides_rows};
+use super::{Obstacles, discovery, parked_targets};
 use crate::jdbc::parked_changes::ParkedChanges;
 
 /// Lists the schema, the table and the name of each trigger that fires in an ordinary session but not in a replica's.
@@ -130,7 +131,51 @@ fn would_ignore_parked(table: &ReplicatedTable, target: &TableName) -> Error {
     ))
 }
 
-/// Returns those rules in the result of `query` that belong to the targets of `plan`.
+/// The harmful rules that the targets have received since their job was planned.
+#[derive(Debug, Default)]
+pub struct AddedRules {
+    /// Describes a trigger that the source has too.
+    pub repeated_trigger: Option<Error>,
+    /// The tables whose targets may have missed deletes because of row-level security.
+    pub hiding: Obstacles,
+}
+
+/// Examines the rules of a running job's targets.
+///
+/// # Errors
+/// The error of a database.
+pub async fn added_rules((source, target): (&ConnectorSpec, &ConnectorSpec), plan: &Replication) -> Result<AddedRules> {
+    let mut added = AddedRules::default();
+    let TargetKind::Database(dialect) = plan.discovery.target else { return Ok(added) };
+    let may_repeat = source_dialect(source)?.0 == dialect && target.text(TRIGGERS).is_none();
+    if !may_repeat && dialect == Dialect::MySql {
+        return Ok(added);
+    }
+    let query = if dialect == Dialect::Postgres { POSTGRES_TRIGGERS } else { MYSQL_TRIGGERS };
+    let mut session = crate::jdbc::connect(target).await?;
+    let triggers = if may_repeat { rules(&mut session, plan, query).await? } else { Vec::new() };
+    if dialect == Dialect::Postgres {
+        for Rule { table, name: user } in rules(&mut session, plan, HIDING_TABLES).await? {
+            if !plan.parked.contains(table) {
+                added.hiding.0.insert(table.qualified_name(), hides_rows(&plan.target_of(table)?, &user));
+            }
+        }
+    }
+    session.close();
+    if !triggers.is_empty()
+        && let Some(Rule { table, name }) = inherited(source, query, &triggers).await?
+    {
+        let message = format!("the trigger {name} of table {} fires again in the target", table.qualified_name());
+        added.repeated_trigger = Some(Error::new(Code::FailedPrecondition, message).with_hint(format!(
+            "Disable or drop it in the target, and run `weir resync JOB --prune`. To keep it, update the job with the \
+             target's option '{TRIGGERS}'."
+        )));
+    }
+    Ok(added)
+}
+
+/// Returns those rules in the result of `query` that belong to the targets of `plan`. The parked tables count too, because their
+/// foreign keys still affect the others.
 async fn rules<'a>(target: &mut Session, plan: &'a Replication, query: &str) -> Result<Vec<Rule<'a>>> {
     let rows = target.text_rows(query).await?;
     if rows.is_empty() {
@@ -140,7 +185,7 @@ async fn rules<'a>(target: &mut Session, plan: &'a Replication, query: &str) -> 
     let current = if dialect == Dialect::Postgres { "SELECT current_schema()" } else { "SELECT DATABASE()" };
     let default_schema = target.strings(current).await?.concat();
     let mut rules = Vec::new();
-    for table in &plan.tables {
+    for table in plan.tables.iter().chain(&plan.parked) {
         let copy = dialect.parse_table(&plan.target_of(table)?)?;
         let place = [copy.schema.unwrap_or_else(|| default_schema.clone()), copy.name];
         let names = rows.iter().filter_map(|row| row.strip_prefix(&place[..])?.first());

@@ -11,6 +11,7 @@ use weir_types::{Code, Error, Result};
 
 use super::column_changes::{self, ColumnChange};
 use super::ownership::OwnerMarks;
+use super::target_rules;
 use super::target_system::TargetSystem;
 use super::types::{can_hold, definition, described, is_padded, is_user_type, postgres_type, rounds};
 use super::user_types;
@@ -263,6 +264,7 @@ impl TargetDatabase {
         }
     }
 }
+
 #[async_trait]
 impl TargetSystem for TargetDatabase {
     fn close(self: Box<Self>) {
@@ -340,6 +342,22 @@ impl TargetSystem for TargetDatabase {
         let Some(found) = found.filter(|found| !found.is_nullable && !found.is_auto_increment) else { return Ok(()) };
         let statement = column_changes::statement(&mut self.session, table, found, ColumnChange::Nullable).await?;
         self.session.execute(&statement).await
+    }
+
+    async fn detach(&mut self, retired: &RetiredObject, written: &[String]) -> Result<()> {
+        if self.dialect != Dialect::Postgres {
+            return Ok(());
+        }
+        for statement in target_rules::foreign_key_removals(&mut self.session, retired, written).await? {
+            match self.session.execute(&statement).await {
+                // The foreign key does no harm until it rejects a change, which then parks its table.
+                Err(error) if error.code == Code::PermissionDenied => self.warnings.push(format!(
+                    "the target keeps a foreign key that its source has lost; have its owner run: {statement}"
+                )),
+                executed => executed?,
+            }
+        }
+        Ok(())
     }
 
     async fn has_any_row(&mut self, name: &str) -> Result<bool> {
@@ -453,6 +471,10 @@ impl TargetSystem for TargetDatabase {
         returning: &[RetiredObject],
     ) -> Result<()> {
         let Some(existing) = self.describe(name).await? else { return self.create(table, name).await };
+        if self.dialect == Dialect::Postgres {
+            target_rules::check_sees_all_rows(&mut self.session, name).await?;
+            target_rules::open_identities(&mut self.session, table, name).await?;
+        }
         // An earlier attempt has created the target, and the source has changed the key since.
         if existing.primary_key != table.key && self.owns(table, name).await? && !self.has_rows(&existing).await? {
             self.session.execute(&format!("DROP TABLE {name}")).await?;

@@ -51,6 +51,11 @@ pub(super) trait TargetSystem: Send {
     /// Lets a column that is no longer written be NULL.
     async fn make_optional(&mut self, table: &str, column: &str) -> Result<()>;
 
+    /// Drops the foreign keys that connect an object which the source has lost with the targets that are still `written`.
+    async fn detach(&mut self, _retired: &RetiredObject, _written: &[String]) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns whether the target `name` exists and has a row.
     async fn has_any_row(&mut self, name: &str) -> Result<bool>;
 

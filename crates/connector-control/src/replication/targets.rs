@@ -1,6 +1,6 @@
 //! Creates and alters the targets of a replication. Every step can be repeated, because it starts from the target as it is.
 //!
-//! Invariant: only an object that the job has [retired](Replication::retired) is dropped or renamed, apart from an
+//! Invariant: only an object that the job has [retired](Replication::retired) is dropped, renamed or loses a foreign key, apart from an
 //! empty table that Weir has created. Only a target that the job may prune is emptied, and only before a copy.
 
 use weir_connector_kinds::replication::{
@@ -214,13 +214,22 @@ async fn retire(
 ) -> Result<()> {
     let drops = plan.behavior.drops();
     let target = plan.target_of(old)?;
+    if plan.retired.iter().all(|retired| retired.target != target) {
+        return Ok(());
+    }
+    let written: Vec<String> =
+        plan.tables.iter().chain(&plan.parked).map(|it| plan.target_of(it)).collect::<Result<_>>()?;
     for retired in plan.retired.iter_mut().filter(|retired| retired.target == target) {
         let is_lost = match &retired.column {
             Some(column) if old.column(column).is_none() => continue,
             Some(column) => database.make_optional(&target, column).await.map(|()| true)?,
             None => source::is_replaced(source, old).await?,
         };
-        if drops && is_lost && retired.renamed.is_none() {
+        if !is_lost || retired.renamed.is_some() {
+            continue;
+        }
+        database.detach(retired, &written).await?;
+        if drops {
             retired.droppable = database.identity(&target, retired.column.as_deref()).await?;
         }
     }

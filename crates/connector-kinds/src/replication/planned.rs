@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use weir_types::connector::settings::{Setting, SettingName};
 use weir_types::graph::{ConnectorSpec, JobGraph, Operator, OperatorSpec};
-use weir_types::output::CommittedSink;
+use weir_types::output::commits_one_state;
 use weir_types::update::ShadowRole;
 use weir_types::{Code, Error};
 
@@ -91,8 +91,8 @@ impl ColumnHistory {
     }
 }
 
-/// Returns whether a job is a replication that parks a failing table and continues with the others. Exactly-once targets
-/// promise one state of all tables, so they cannot, and a job needs one table.
+/// Returns whether a job is a replication that parks a failing table and continues with the others. A job that promises
+/// one state of all tables cannot, and a job needs one table.
 pub fn parks_tables(graph: &JobGraph) -> bool {
     let is_repairable = |source| PlannedTypes::watched(source).is_some_and(|planned| planned.is_repairable);
     let is_table = |operator: &&Operator| {
@@ -102,7 +102,7 @@ pub fn parks_tables(graph: &JobGraph) -> bool {
     Replication::is_in(graph)
         && graph.operators.iter().filter(is_table).nth(1).is_some()
         && endpoints(graph).is_ok_and(|(source, _)| is_repairable(source))
-        && CommittedSink::of(graph).is_empty()
+        && !commits_one_state(graph)
 }
 
 /// Returns whether the error of reading or writing a table lies in its rows, its definition or its privileges, as opposed

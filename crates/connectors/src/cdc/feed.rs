@@ -114,7 +114,7 @@ impl Feed {
     /// Returns whether the table waits for a resync after an error, instead of failing its job.
     pub(super) fn halts_on(&self, error: &Error) -> bool {
         error.facts.as_deref() == Some(&Facts::OutOfSync)
-            && matches!(self.needs.role, CopyRole::Repairable | CopyRole::Bystander)
+            && matches!(self.needs.role, CopyRole::Coupled | CopyRole::Independent)
             && resyncs_automatically(&self.spec.connector)
             && !self.is_bounded()
     }
@@ -122,8 +122,8 @@ impl Feed {
     /// Marks a fault of a replicated table as a reason to halt, if the leader can park the table when a copy fails too.
     pub(super) fn confined(&self, error: Error) -> Error {
         let stands_alone = match self.needs.role {
-            CopyRole::Repairable => !self.has_epochs(),
-            CopyRole::Bystander => true,
+            CopyRole::Coupled => !self.has_epochs(),
+            CopyRole::Independent => true,
             CopyRole::Strict | CopyRole::Background => false,
         };
         let is_repairable = || PlannedTypes::watched(&self.spec.connector).is_some_and(|planned| planned.is_repairable);

@@ -81,7 +81,7 @@ async fn explained(feed: &Feed, error: Error) -> Error {
 /// Returns whether all tables halt if one does. Output that is committed at barriers must never show one table at a later
 /// commit than another.
 fn halt_together(feeds: &[Arc<Feed>]) -> bool {
-    feeds.iter().any(|feed| feed.has_epochs() && feed.needs.role == CopyRole::Repairable)
+    feeds.iter().any(|feed| feed.has_epochs() && feed.needs.role == CopyRole::Coupled)
 }
 
 /// Connects for the tables of `feeds`, and halts those that prevent it because they are out of sync.

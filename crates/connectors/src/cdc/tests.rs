@@ -437,7 +437,7 @@ async fn a_table_halts_before_a_truncation_and_the_other_only_if_output_is_commi
             replica.position.log = at(10);
             replica.position.copy = CopyProgress::Complete;
         }
-        let needs = OutputNeeds { whole_transactions, role: CopyRole::Repairable, ..OutputNeeds::default() };
+        let needs = OutputNeeds { whole_transactions, role: CopyRole::Coupled, ..OutputNeeds::default() };
         let (feeds, mut queues): (Vec<_>, Vec<_>) = replicas.iter().map(|replica| replica.open(needs, &epochs)).unzip();
         while !(feeds[1].is_halted() && (whole_transactions || replicas[0].is_final())) {
             let consume = async {

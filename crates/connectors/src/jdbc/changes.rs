@@ -100,6 +100,8 @@ pub(super) struct ChangeSet<'a> {
     target: &'a Target,
     deletes: Tuples,
     upserts: Tuples,
+    /// For each change in order, whether it is among the deletes.
+    is_delete: Vec<bool>,
 }
 
 /// Some columns of some rows.
@@ -119,26 +121,25 @@ impl<'a> ChangeSet<'a> {
     }
 
     /// Like [`ChangeSet::new`] by arrival, but keeps the earlier changes of each key back to a delete. A commit uses
-    /// them if the database rejects the last one. The second set has the deletes that are the last change of their key.
-    pub(super) fn with_substitutes(target: &'a Target, batch: &Batch) -> Result<[Self; 2]> {
+    /// them if the database rejects the last one.
+    pub(super) fn with_substitutes(target: &'a Target, batch: &Batch) -> Result<Self> {
         let is_delete = |row: u32| batch.ops.as_ref().is_some_and(|ops| ops[row as usize] == RowOp::Delete as u8);
         let is_kept = |row: &u32| is_delete(*row) || !is_retraction(batch, *row as usize);
-        let last_delete = |changes: &[u32]| changes.last().copied().filter(|row| is_retraction(batch, *row as usize));
-        let mut earlier = select_by_key(target, batch, |changes| {
-            let changes = &changes[..changes.len() - usize::from(last_delete(changes).is_some())];
-            let start = changes.iter().rposition(|row| is_delete(*row)).unwrap_or(0);
-            changes[start..].iter().copied().filter(is_kept).collect::<Vec<_>>()
+        let mut rows = select_by_key(target, batch, |changes| {
+            let Some((last, earlier)) = changes.split_last() else { return Vec::new() };
+            let start = earlier.iter().rposition(|row| is_delete(*row)).unwrap_or(0);
+            earlier[start..].iter().copied().filter(is_kept).chain([*last]).collect()
         })?;
-        earlier.sort_unstable();
-        let deletes = if target.key.is_empty() { Vec::new() } else { select_by_key(target, batch, last_delete)? };
-        Ok([Self::of_rows(target, batch, earlier)?, Self::of_rows(target, batch, deletes)?])
+        rows.sort_unstable();
+        Self::of_rows(target, batch, rows)
     }
 
     fn of_rows(target: &'a Target, batch: &Batch, rows: Vec<u32>) -> Result<Self> {
-        let (deleted, written): (Vec<u32>, Vec<u32>) =
-            rows.into_iter().partition(|row| is_retraction(batch, *row as usize));
+        let is_delete = |row: &u32| is_retraction(batch, *row as usize);
+        let (deleted, written): (Vec<u32>, Vec<u32>) = rows.iter().copied().partition(is_delete);
         Ok(Self {
             target,
+            is_delete: rows.iter().map(is_delete).collect(),
             deletes: Tuples::new(target, batch, target.key.iter().copied(), deleted, Literals::encode_as_stored)?,
             upserts: Tuples::new(target, batch, 0..target.columns.len(), written, Literals::encode)?,
         })
@@ -171,19 +172,21 @@ impl<'a> ChangeSet<'a> {
         self.deletes.statements("(", ")", KEYS_PER_STATEMENT, |_| {}).into_iter().map(statement).collect()
     }
 
-    /// Returns the statements that stage the changes, and extends `range` by them.
+    /// Returns the statements that stage the changes, and extends `range` by them. The changes are numbered in their order.
     pub(super) fn staging_statements(&self, range: &mut StagedRange) -> Vec<String> {
         let writer = format!("{},", range.writer);
         let mut statements = Vec::new();
-        for (tuples, state) in [(&self.deletes, ",1,"), (&self.upserts, ",0,")] {
+        for (tuples, deletes, state) in [(&self.deletes, true, ",1,"), (&self.upserts, false, ",0,")] {
+            let mut numbers =
+                self.is_delete.iter().zip(range.last + 1..).filter(|(is_delete, _)| **is_delete == deletes);
             let StatementFrame { head, tail } = range.insert(self.target.dialect, &tuples.names);
             statements.extend(tuples.statements(&(head + "VALUES "), &tail, usize::MAX, |sql| {
-                range.last += 1;
                 sql.push_str(&writer);
-                push_number(range.last, sql);
+                push_number(numbers.next().map_or(0, |(_, number)| number), sql);
                 sql.push_str(state);
             }));
         }
+        range.last += self.is_delete.len() as u64;
         statements
     }
 }

@@ -251,11 +251,12 @@ async fn stage(
     keeps_substitutes: bool,
 ) -> Result<()> {
     let mut extended = range.clone();
-    let statements = if keeps_substitutes {
-        ChangeSet::with_substitutes(target, batch)?.map(|changes| changes.staging_statements(&mut extended)).concat()
+    let changes = if keeps_substitutes {
+        ChangeSet::with_substitutes(target, batch)?
     } else {
-        ChangeSet::new(target, batch, Order::Arrival)?.staging_statements(&mut extended)
+        ChangeSet::new(target, batch, Order::Arrival)?
     };
+    let statements = changes.staging_statements(&mut extended);
     link.run(&mut Transaction::new(statements)).await?;
     *range = extended;
     Ok(())

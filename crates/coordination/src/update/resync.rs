@@ -14,7 +14,7 @@ use weir_types::connector::SinkStorage;
 use weir_types::dead_letters::{ERROR_MODE, ERROR_PERCENT_MAX, ERROR_TARGET};
 use weir_types::graph::{Edge, Exchange, JobGraph, Operator, OperatorSpec, Output, SourceSpec};
 use weir_types::ids::{ChainId, OperatorId, OperatorUid, Parallelism};
-use weir_types::output::CommittedSink;
+use weir_types::output::{CommittedSink, commits_one_state};
 use weir_types::update::{ShadowRole, SinkCorrection, StoredRows, UpdateRecipe};
 use weir_types::{Code, Error, Result};
 
@@ -60,8 +60,7 @@ impl Resync {
         }
         // Every commit, and every refresh of a group, must show one state of the database, so no table can advance without
         // the others.
-        let halts_all =
-            tables.is_empty() || !CommittedSink::of(graph).is_empty() || graph.options.table_group.is_some();
+        let halts_all = tables.is_empty() || commits_one_state(graph) || graph.options.table_group.is_some();
         let is_wanted = |spec: &SourceSpec| halts_all || spec.connector.is_halted() || tables.contains(&spec.table);
         let wanted = graph.operators.iter().filter(|operator| captured(operator).is_some_and(is_wanted));
         let mut halted: BTreeSet<OperatorId> = wanted.map(|operator| operator.id).collect();

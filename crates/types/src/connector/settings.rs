@@ -37,6 +37,8 @@ pub const REPLAY_ENDS: Setting<BTreeMap<String, SplitState>> = Setting::json(Set
 pub const SCHEMA_VERSION: Setting<String> = Setting::text(SettingName::SchemaVersion);
 /// Set if a sink must receive each change of an upsert table, instead of the net change of a batch.
 pub const EVERY_CHANGE: Setting<()> = Setting::flag(SettingName::EveryChange);
+/// Set if a commit keeps the changes that the sink's table rejects for a later one, and continues with the other tables.
+pub const PARKS_CHANGES: Setting<()> = Setting::flag(SettingName::ParksChanges);
 pub(super) const HALTED: Setting<()> = Setting::flag(SettingName::Halted);
 pub(super) const RETRACTS_BY_KEY: Setting<()> = Setting::flag(SettingName::RetractsByKey);
 
@@ -71,6 +73,7 @@ pub enum SettingName {
     EveryChange,
     ReplayEnds,
     SchemaVersion,
+    ParksChanges,
 }
 
 /// The reason why a table has a setting, from which follows whether a change of it matters.
@@ -87,7 +90,7 @@ pub enum SettingPurpose {
 }
 
 /// The stored key and the purpose of every setting.
-const SETTINGS: [(SettingName, &str, SettingPurpose); 27] = [
+const SETTINGS: [(SettingName, &str, SettingPurpose); 28] = [
     (SettingName::Hosts, "$hosts", SettingPurpose::Restriction),
     (SettingName::Roots, "$roots", SettingPurpose::Restriction),
     (SettingName::CloudIdentity, "$identity", SettingPurpose::Restriction),
@@ -115,6 +118,7 @@ const SETTINGS: [(SettingName, &str, SettingPurpose); 27] = [
     (SettingName::EveryChange, "$every-change", SettingPurpose::Operation),
     (SettingName::ReplayEnds, "$replay-ends", SettingPurpose::Rows),
     (SettingName::SchemaVersion, "$schema-version", SettingPurpose::Operation),
+    (SettingName::ParksChanges, "$parks-changes", SettingPurpose::Operation),
 ];
 
 impl SettingName {

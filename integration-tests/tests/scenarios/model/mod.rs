@@ -16,7 +16,7 @@ use choice::{Choice, generator};
 use job::{Edit, FromNowEdit, Job};
 use query::Clauses;
 use setup::Setup;
-use step::{Process, Renewal, Step, UpdateFault, UpdateState, Volume};
+use step::{Process, Renewal, Step, TargetSchema, UpdateFault, UpdateState, Volume};
 
 /// A job and the events of its life. Its text form is one line of JSON, the scenario's *script*.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -73,9 +73,10 @@ impl Scenario {
     }
 
     fn add_replication(&mut self, random: &mut Random) {
-        let step = Step::Replicate((random.below(2) == 0).then(|| Process::draw(random)));
-        if random.below(4) == 0 && step.applies_to(&self.job()) {
-            self.steps.insert(random.below(self.steps.len() as u64) as usize, step);
+        let kill = (random.below(2) == 0).then(|| Process::draw(random));
+        if random.below(4) == 0 && Step::Replicate(TargetSchema::Created, kill).applies_to(&self.job()) {
+            let place = random.below(self.steps.len() as u64) as usize;
+            self.steps.insert(place, Step::Replicate(TargetSchema::draw(random), kill));
         }
     }
 

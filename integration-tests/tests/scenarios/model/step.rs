@@ -30,6 +30,15 @@ choices! {
     UpdateStage { Paused: 1, Switched: 1, }
     /// The command that gives a running job its new passwords.
     Renewal { Update: 1, Resume: 1, }
+    /// The origin of the tables to which a database is replicated.
+    TargetSchema {
+        /// Weir creates them.
+        Created: 1,
+        /// They exist, and have foreign keys.
+        Dumped: 1,
+        /// The same, and the foreign keys stay in force.
+        Enforced: 1,
+    }
     /// A change of the captured table `a`.
     Migration {
         /// Adds a column that the job does not read, in the middle if the database can.
@@ -69,7 +78,7 @@ pub(crate) enum Step {
     /// Copies the captured tables again while the job is fed, and may kill a process meanwhile.
     Resync(Option<(Process, UpdateState)>),
     /// Lets a second job replicate the captured database through a migration, and may kill a process meanwhile.
-    Replicate(Option<Process>),
+    Replicate(TargetSchema, Option<Process>),
     /// Kills a process, feeds the job, and starts the process again.
     Kill(Process),
     Crash(CheckpointStage),
@@ -178,7 +187,7 @@ impl Step {
             Self::Migrate(Migration::Truncate) => setup.source.is_database() && !setup.uses_event_time(),
             Self::Resync(_) if setup.conversion == Conversion::RoundTrip => false,
             Self::Resync(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
-            Self::Replicate(kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
+            Self::Replicate(_, kill) => setup.source.is_database() && (kill.is_none() || tolerates_faults),
             Self::Migrate(_) => setup.source.is_database(),
             Self::Resume | Self::Rescale(_) | Self::RollingRestart => tolerates_replay,
             Self::Kill(_) | Self::Crash(_) | Self::Outage => tolerates_faults,
@@ -208,7 +217,7 @@ impl Step {
             Self::Rescale(_) => vec!["step=Rescale".to_owned()],
             Self::CancelUpdate(_, state) => vec![format!("step=CancelUpdate({state:?})")],
             Self::EditGroup(_) => vec!["step=EditGroup".to_owned()],
-            Self::Replicate(_) => vec!["step=Replicate".to_owned()],
+            Self::Replicate(..) => vec!["step=Replicate".to_owned()],
             Self::Resync(_) => vec!["step=Resync".to_owned()],
             Self::Update(edits, fault) => {
                 let fault = fault.map(|fault| match fault {

@@ -206,7 +206,7 @@ impl<'a> Run<'a> {
             Step::Rollback => return self.roll_back(),
             Step::Migrate(migration) => return self.migrate(*migration),
             Step::Resync(kill) => return self.resync(*kill),
-            Step::Replicate(kill) => self.replicate(*kill)?,
+            Step::Replicate(schema, kill) => self.replicate(*schema, *kill)?,
             Step::Kill(process) => {
                 self.deployment.kill(*process);
                 if *process != Process::Store {

@@ -364,6 +364,8 @@ impl Origin for IcebergTables<'_> {
     }
 }
 
+pub(super) const CAPTURED_COLUMNS: &str = "id BIGINT, code BIGINT, j INT, k INT, g INT, v INT";
+
 struct CapturedTables<'a> {
     database: Database<'a>,
     key: &'static str,
@@ -372,8 +374,7 @@ struct CapturedTables<'a> {
 
 impl Origin for CapturedTables<'_> {
     fn create(&self, _: &Cluster, table: &str) {
-        let columns = "id BIGINT, code BIGINT, j INT, k INT, g INT, v INT";
-        self.database.sql(&format!("CREATE TABLE {table} ({columns}, PRIMARY KEY ({}))", self.key));
+        self.database.sql(&format!("CREATE TABLE {table} ({CAPTURED_COLUMNS}, PRIMARY KEY ({}))", self.key));
         if self.database.is_postgres() {
             self.database.sql(&format!("ALTER TABLE {table} REPLICA IDENTITY FULL"));
         }

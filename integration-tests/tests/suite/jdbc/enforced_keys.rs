@@ -37,27 +37,143 @@ fn digests(tables: &[&str]) -> String {
 
 #[track_caller]
 fn await_parked(site: &Site, job: &str, tables: &[&str]) {
+    await_parked_among(site, job, tables, &Vec::from_iter(ALL.into_iter().filter(|table| !tables.contains(table))));
+}
+
+/// Waits until exactly `tables` are parked, and the `others` equal their sources.
+#[track_caller]
+fn await_parked_among(site: &Site, job: &str, tables: &[&str], others: &[&str]) {
     becomes(tables, || {
         let shown = site.show(job);
         assert_ne!(shown["state"], "FAILED", "{}", shown["failure"]);
         let message = shown["out_of_sync"]["message"].to_string();
         ALL.into_iter().filter(|table| message.contains(&format!("table shop.{table} is parked"))).collect::<Vec<_>>()
     });
-    let others = digests(&Vec::from_iter(ALL.into_iter().filter(|table| !tables.contains(table))));
+    let others = digests(others);
     becomes(site.server.sql(&others.replace('#', "shop")), || site.server.sql(&others.replace('#', "copy")));
+}
+
+/// Creates the source and a dump of its schema that an ordinary user owns, and returns the script of their replication.
+fn prepare(site: &Site, schema: &str, rows: &str) -> String {
+    site.server.sql(&format!(
+        "CREATE ROLE writer LOGIN PASSWORD '{PASSWORD}'; CREATE SCHEMA shop; CREATE SCHEMA copy AUTHORIZATION writer;
+         {} {rows}; SET ROLE writer; {}",
+        schema.replace('#', "shop"),
+        schema.replace('#', "copy")
+    ));
+    let target = copy_in(&site.server).replace(&format!("'{}'", site.server.user()), "'writer'");
+    let target = target.replacen('(', "('connection.lock-timeout' = '2 s', ", 1);
+    statement(site, ", 'target.existing-rows' = 'delete'", &target).replace("'1 s'", "'200 ms'")
+}
+
+#[test]
+fn no_migration_or_reload_of_one_table_stops_the_others() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let schema = "
+        CREATE TYPE #.mood AS ENUM ('calm');
+        CREATE TABLE #.topics (id INT PRIMARY KEY, code TEXT NOT NULL UNIQUE);
+        CREATE TABLE #.notes (id INT PRIMARY KEY, topic INT REFERENCES #.topics ON DELETE CASCADE ON UPDATE CASCADE, stars INT);
+        CREATE TABLE #.replies (id INT PRIMARY KEY, note INT REFERENCES #.notes ON DELETE CASCADE, mood #.mood);
+        CREATE TABLE #.links (id INT PRIMARY KEY, topic INT REFERENCES #.topics DEFERRABLE INITIALLY DEFERRED);
+        CREATE TABLE #.tags (id INT PRIMARY KEY, number INT GENERATED ALWAYS AS IDENTITY);
+        CREATE TABLE #.pages (id INT PRIMARY KEY, code TEXT REFERENCES #.topics (code) ON DELETE CASCADE ON UPDATE CASCADE);
+        COMMENT ON CONSTRAINT notes_topic_fkey ON #.notes IS 'it''s kept';";
+    let rows = |codes: [&str; 3]| {
+        format!(
+            "INSERT INTO shop.topics SELECT n, code FROM unnest(ARRAY{}) WITH ORDINALITY AS codes (code, n);
+             INSERT INTO shop.notes VALUES (1, 1, 1), (2, 2, 1); INSERT INTO shop.replies VALUES (1, 1), (2, 2);
+             INSERT INTO shop.links VALUES (1, 3); INSERT INTO shop.pages VALUES (1, 'a'), (2, 'b')",
+            format!("{codes:?}").replace('"', "'")
+        )
+    };
+    let script = prepare(site, schema, &rows(["a", "b", "c"]));
+
+    site.server.sql("ALTER TABLE copy.tags ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY");
+    let rejected = site.cluster.weir(&["run", "-d", &site.cluster.write("hidden.sql", &script)]);
+    assert!(rejected.stderr.contains("row-level security"), "{}", rejected.stderr);
+    site.server.sql("CREATE POLICY replication ON copy.tags TO writer USING (true)");
+    let job = &submit(&site.cluster, &script, &[]);
+    let all = &digests(&["topics", "notes", "replies", "links", "tags", "pages"]);
+    await_equal(site, job, all);
+
+    // Referenced rows exchange their keys, and a reload exchanges their other unique values.
+    site.server.sql(
+        "BEGIN; UPDATE shop.topics SET id = -1 WHERE id = 1; UPDATE shop.topics SET id = 1 WHERE id = 2;
+         UPDATE shop.topics SET id = 2 WHERE id = -1; COMMIT",
+    );
+    await_equal(site, job, all);
+    site.server.sql(&format!("BEGIN; TRUNCATE shop.topics CASCADE; {}; COMMIT", rows(["c", "b", "a"])));
+    await_equal(site, job, all);
+    // A page references a value that stays while the key of its row changes.
+    for (old, new) in [(2, 9), (9, 2)] {
+        site.server.sql(&format!("UPDATE shop.topics SET id = {new} WHERE id = {old}"));
+        await_equal(site, job, all);
+    }
+    let comment = "SELECT obj_description(oid, 'pg_constraint') FROM pg_constraint WHERE conname = 'notes_topic_fkey' AND convalidated";
+    assert_eq!(site.server.sql(comment), ["it's kept"; 2]);
+
+    // The target's view rejects the new type. The delete would cascade through an outdated note to a reply that the source keeps.
+    site.server.sql(
+        "CREATE VIEW copy.rated AS SELECT stars FROM copy.notes; ALTER TABLE shop.notes ALTER stars TYPE BIGINT;
+         UPDATE shop.notes SET topic = 2 WHERE id = 1; INSERT INTO shop.tags VALUES (1)",
+    );
+    await_parked_among(site, job, &["notes"], &["replies", "tags"]);
+    site.server.sql("DELETE FROM shop.topics WHERE id = 1; INSERT INTO shop.tags VALUES (2)");
+    await_parked_among(site, job, &["topics", "notes"], &["replies", "tags"]);
+    site.server.sql("DROP VIEW copy.rated");
+    await_equal(site, job, all);
+
+    site.server.sql("ALTER TYPE shop.mood ADD VALUE 'glad'; UPDATE shop.replies SET mood = 'glad'");
+    await_equal(site, job, all);
+
+    site.server.sql("INSERT INTO shop.topics VALUES (7, 'g'); INSERT INTO shop.notes VALUES (7, 7, 1)");
+    await_equal(site, job, all);
+    let lock = site.session("BEGIN; LOCK copy.notes");
+    site.server.sql(
+        "BEGIN; DELETE FROM shop.topics WHERE id = 7; INSERT INTO shop.links VALUES (2, 3); INSERT INTO shop.tags VALUES (3); COMMIT",
+    );
+    becomes(["3"], || site.server.sql("SELECT COUNT(*) FROM copy.tags"));
+    becomes(true, || site.show(job)["out_of_sync"]["message"].to_string().contains("55P03"));
+    drop(lock);
+    await_equal(site, job, all);
+
+    // Only the target has this table, so no change tells what becomes of its row.
+    site.server.sql(
+        "SET ROLE writer; CREATE TABLE copy.own (tag INT REFERENCES copy.tags ON UPDATE CASCADE ON DELETE CASCADE);
+         INSERT INTO copy.own VALUES (2), (3); RESET ROLE; DELETE FROM shop.tags WHERE id = 2",
+    );
+    await_equal(site, job, all);
+    site.server.sql("UPDATE shop.tags SET id = 4 WHERE id = 3");
+    await_parked_among(site, job, &["tags"], &["topics"]);
+    site.server.sql("UPDATE copy.tags SET id = 4 WHERE id = 3");
+    await_equal(site, job, all);
+    assert_eq!(site.server.sql("TABLE copy.own"), ["4"]);
+
+    site.server.sql("ALTER POLICY replication ON copy.tags USING (id > 1); DELETE FROM shop.tags WHERE id = 1");
+    becomes(true, || site.show(job)["out_of_sync"]["message"].to_string().contains("row-level security"));
+    site.server.sql("ALTER POLICY replication ON copy.tags USING (true)");
+    await_equal(site, job, all);
+
+    let identity = "SELECT attidentity FROM pg_attribute WHERE attrelid = 'copy.tags'::regclass AND attname = 'number'";
+    assert_eq!(site.server.sql(identity), ["d"]);
+    site.cluster.weir_json(&["cutover", job]);
+    assert_eq!(site.server.sql(identity), ["a"]);
+
+    // The target keeps a table and a column that the source has dropped, but not their foreign keys.
+    site.server.sql("DROP TABLE shop.links; ALTER TABLE shop.notes DROP topic; DELETE FROM shop.topics");
+    let rest = "SELECT COUNT(*) FROM #.topics; SELECT id, stars FROM #.notes ORDER BY id; TABLE #.replies ORDER BY id";
+    await_equal(site, job, rest);
+    assert_eq!(site.server.sql("SELECT COUNT(*) FROM copy.links"), ["2"]);
+
+    let trigger = "CREATE TRIGGER repeated BEFORE UPDATE ON #.tags FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();";
+    site.server.sql(&["shop", "copy"].map(|schema| trigger.replace('#', schema)).concat());
+    becomes(true, || site.show(job)["out_of_sync"]["message"].to_string().contains("trigger repeated"));
 }
 
 #[test]
 fn enforced_foreign_keys_accept_ordinary_changes_and_park_only_the_rejected_tables() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
-    site.server.sql(&format!(
-        "CREATE ROLE writer LOGIN PASSWORD '{PASSWORD}'; CREATE SCHEMA shop; CREATE SCHEMA copy AUTHORIZATION writer;
-         {} {ROWS}; SET ROLE writer; {}",
-        SCHEMA.replace('#', "shop"),
-        SCHEMA.replace('#', "copy")
-    ));
-    let target = copy_in(&site.server).replace(&format!("'{}'", site.server.user()), "'writer'");
-    let script = statement(site, ", 'target.existing-rows' = 'delete'", &target).replace("'1 s'", "'200 ms'");
+    let script = prepare(site, SCHEMA, ROWS);
     let job = &submit(&site.cluster, &script, &[]);
     let all = &digests(&ALL);
     await_equal(site, job, all);

@@ -166,6 +166,13 @@ impl Cutover<'_> {
         if counterpart.is_none() && !is_identity {
             statements.push(format!("CREATE SEQUENCE IF NOT EXISTS {name} {options}"));
         }
+        if let (Some((pair, column)), Some(Usage::Identity(found)), Usage::Identity(kind)) =
+            (user, attached.map(|found| found.usage), sequence.usage)
+            && found != kind
+        {
+            let table = dialect.quote_table(&pair.target.name);
+            statements.push(format!("ALTER TABLE {table} ALTER {} SET GENERATED {kind}", dialect.quote(column)));
+        }
         if let Some((pair, column)) = unattached {
             let table = dialect.quote_table(&pair.target.name);
             let alter = format!("ALTER TABLE {table} ALTER {}", dialect.quote(column));
