@@ -104,8 +104,8 @@ impl GroupAggregate {
                 *rows.get_mut(slot) = 0;
             }
             self.drop_views(slot)?;
+            self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot, &self.table.keys))?;
             self.table.remove(slot)?;
-            self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
         }
         Ok(())
     }

@@ -173,9 +173,14 @@ impl SlotSet {
         self.words.get(slot as usize / 64).is_some_and(|word| word & (1 << (slot % 64)) != 0)
     }
 
+    /// Extends the set to a table with `slots` slots.
+    pub(super) fn reserve(&mut self, slots: usize) {
+        self.reset(&[], slots);
+    }
+
     /// Adds slots of a table with `slots` slots.
     pub(super) fn insert_all(&mut self, members: &[u32], slots: usize) {
-        self.reset(&[], slots);
+        self.reserve(slots);
         members.iter().for_each(|slot| _ = self.insert(*slot));
     }
 
@@ -189,7 +194,7 @@ impl SlotSet {
 
     /// Adds a slot, and returns whether it was absent.
     #[inline]
-    fn insert(&mut self, slot: u32) -> bool {
+    pub(super) fn insert(&mut self, slot: u32) -> bool {
         let is_absent = !self.contains(slot);
         if is_absent {
             self.words[slot as usize / 64] |= 1 << (slot % 64);

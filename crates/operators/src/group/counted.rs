@@ -9,24 +9,32 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use weir_state::keys::{KeyTable, KeyValue};
+use weir_state::Since;
+use weir_state::keys::{FrozenKeys, KeyTable, KeyValue};
+use weir_state::memory::Memory;
 use weir_state::pages::Pages;
 use weir_state::values::{Data, Form, Values};
 use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
 
+use super::changes::SlotSet;
 use crate::aggregate::accumulator::Accumulator;
 use crate::aggregate::chains::Chains;
 use crate::aggregate::distinct::entry_hash;
 use crate::aggregate::plan::{Plan, ValueSet};
 use crate::aggregate::summary::sortable_bits;
-use crate::aggregate::table::Input;
+use crate::aggregate::table::{GroupTable, Input};
+
+/// The number of removed entries whose cache misses overlap.
+const PREFETCHED_ENTRIES: usize = 256;
 
 /// The counted values of one [`ValueSet`].
 #[derive(Debug)]
 pub(super) struct Counted {
-    /// Keyed by the group's key, the value, and the hash of the group's key. Snapshots partition rows by that hash.
-    pub(super) entries: KeyTable,
+    /// Keyed by the group's slot and the value.
+    entries: KeyTable,
+    /// The entries that are newer than the last freeze. No snapshot has them, so they need no tombstone.
+    unfrozen: SlotSet,
     /// For each filter of the set, the count of each entry.
     pub(super) counts: Vec<Pages<i64>>,
     /// The entries of each group.
@@ -58,10 +66,11 @@ enum Order {
     Bytes(BTreeSet<(u32, Arc<[u8]>)>),
 }
 
-/// Returns the key columns for looking up entries.
-fn entry_keys(input: &Input, values: &Values) -> Vec<Values> {
-    let hashes = Values { data: Data::Words(input.hashes.iter().map(|&hash| hash as i64).collect()), nulls: None };
-    input.keys.iter().chain([values, &hashes]).cloned().collect()
+/// Returns the key columns for looking up the entries of `rows`, which belong to the groups in `slots`.
+fn entry_keys(input: &Input, values: &Values, (rows, slots): (&[u32], &[u32])) -> [Values; 2] {
+    let mut owners = vec![0; input.hashes.len()];
+    rows.iter().zip(slots).for_each(|(&row, &slot)| owners[row as usize] = i64::from(slot));
+    [Values { data: Data::Words(owners.into()), nulls: None }, values.clone()]
 }
 
 fn is_extreme(function: AggregateFunction) -> bool {
@@ -71,14 +80,13 @@ fn is_extreme(function: AggregateFunction) -> bool {
 impl Counted {
     pub(super) fn new(plan: &Plan, set: &ValueSet) -> Result<Self> {
         let form = Form::of(&set.value_type)?;
-        let own = [Form::of_key(&set.value_type)?, Form::Word];
-        let forms: Vec<Form> = plan.key_forms.iter().copied().chain(own).collect();
         let order = |calls: &Vec<usize>| {
             let wanted = calls.iter().any(|&call| is_extreme(plan.calls[call].fold.function));
             wanted.then(|| Order::new(form))
         };
         Ok(Self {
-            entries: KeyTable::new(&forms, 0),
+            entries: KeyTable::new(&[Form::Word, Form::of_key(&set.value_type)?], 0),
+            unfrozen: SlotSet::default(),
             counts: set.filters.iter().map(|_| Pages::new()).collect(),
             chains: Chains::default(),
             orders: set.calls.iter().map(order).collect(),
@@ -95,11 +103,11 @@ impl Counted {
         input: &Input,
         (rows, slots): (&[u32], &[u32]),
         retracted: Option<&[bool]>,
-        accumulators: &mut [Accumulator],
+        GroupTable { keys: groups, accumulators, .. }: &mut GroupTable,
     ) -> Result<()> {
         let (set, (values, hashes)) = (&plan.sets[set], &input.sets[set]);
         self.choose(set, input, values, rows, slots);
-        self.find(&entry_keys(input, values), |row| entry_hash(hashes[row], input.hashes[row]))?;
+        self.find(&entry_keys(input, values, (rows, slots)), |row| entry_hash(hashes[row], input.hashes[row]))?;
         let argument = &input.arguments[set.argument];
         let is_gone = |row: u32| retracted.is_some_and(|retracted| retracted[row as usize]);
         for (bit, filter) in set.filters.iter().enumerate() {
@@ -110,10 +118,12 @@ impl Counted {
             }
             if let Some(order) = &mut self.orders[bit] {
                 // In the order of the groups, consecutive changes visit the same nodes of the tree.
-                let mut changed: Vec<(u32, u32)> =
-                    changed_slots.iter().copied().zip(changed_rows.iter().copied()).collect();
-                changed.sort_unstable_by_key(|&(slot, row)| u64::from(slot) << u32::BITS | u64::from(row));
-                changed.into_iter().for_each(|(slot, row)| order.change(slot, values, row as usize, is_gone(row)));
+                let pack = |(&slot, &row): (&u32, &u32)| u64::from(slot) << u32::BITS | u64::from(row);
+                let mut changed: Vec<u64> = changed_slots.iter().zip(&*changed_rows).map(pack).collect();
+                changed.sort_unstable();
+                for (slot, row) in changed.into_iter().map(|both| ((both >> u32::BITS) as u32, both as u32)) {
+                    order.change(slot, values, row as usize, is_gone(row));
+                }
             }
             let (extremes, sums): (Vec<usize>, Vec<usize>) =
                 set.calls[bit].iter().partition(|&&call| is_extreme(plan.calls[call].fold.function));
@@ -134,7 +144,7 @@ impl Counted {
                 }
             }
         }
-        self.sweep()
+        self.sweep(groups)
     }
 
     /// Selects the rows that have a non-null value and pass at least one filter.
@@ -168,6 +178,7 @@ impl Counted {
     /// occurrence of a value. Retractions of absent values are ignored.
     fn count(&mut self, bit: usize, passes: impl Fn(u32) -> bool, is_gone: impl Fn(u32) -> bool) {
         let Scratch { rows, slots, entries, changed_rows, changed_slots, left, .. } = &mut self.scratch;
+        self.unfrozen.reserve(self.entries.slots());
         changed_rows.clear();
         changed_slots.clear();
         let counts = &mut self.counts[bit];
@@ -189,22 +200,44 @@ impl Counted {
             changed_slots.push(slot);
             if !gone && !self.chains.holds(slot, entry) {
                 self.chains.push(slot, entry);
+                self.unfrozen.insert(entry);
             }
         }
     }
 
     /// Removes the entries whose counts have all dropped to zero.
-    fn sweep(&mut self) -> Result<()> {
-        let left = &mut self.scratch.left;
+    fn sweep(&mut self, groups: &KeyTable) -> Result<()> {
+        let mut left = std::mem::take(&mut self.scratch.left);
         left.sort_unstable();
         left.dedup();
         left.retain(|&(_, entry)| self.counts.iter().all(|counts| *counts.get(entry) <= 0));
-        for &(slot, entry) in left.iter() {
-            if self.chains.holds(slot, entry) {
-                self.chains.remove(slot, entry);
+        for left in left.chunks(PREFETCHED_ENTRIES) {
+            self.entries.prefetch_removals(&left.iter().map(|(_, entry)| *entry).collect::<Vec<_>>());
+            for &(slot, entry) in left {
+                if self.chains.holds(slot, entry) {
+                    self.chains.remove(slot, entry);
+                    self.remove(entry, groups)?;
+                } else {
+                    // Only the retraction of an absent value has created the entry.
+                    self.entries.forget(entry)?;
+                }
             }
         }
-        self.entries.remove_all(&left.drain(..).map(|(_, entry)| entry).collect::<Vec<_>>())
+        Ok(())
+    }
+
+    fn remove(&mut self, entry: u32, groups: &KeyTable) -> Result<()> {
+        if !self.unfrozen.contains(entry) {
+            return self.entries.remove_owned(entry, groups);
+        }
+        self.unfrozen.remove_all(&[entry]);
+        self.entries.forget(entry)
+    }
+
+    /// Performs the synchronous part of a snapshot. The first column of a key is the slot of its group, except in tombstones.
+    pub(super) fn freeze_entries(&mut self, since: Since, memory: &Memory) -> FrozenKeys {
+        self.unfrozen = SlotSet::default();
+        self.entries.freeze(since, memory)
     }
 
     /// Restores `rows` of a snapshot into the groups in `slots`. `counts` has one column per filter.
@@ -219,7 +252,7 @@ impl Counted {
         weir_state::key_hash::hash_values(std::slice::from_ref(values), input.hashes.len(), &mut hashes);
         hashes.iter_mut().zip(&input.hashes).for_each(|(hash, &group)| *hash = entry_hash(*hash, group));
         let mut entries = Vec::new();
-        self.entries.lookup_or_insert(&hashes, &entry_keys(input, values), rows, &mut entries)?;
+        self.entries.lookup_or_insert(&hashes, &entry_keys(input, values, (rows, slots)), rows, &mut entries)?;
         entries.iter().zip(slots).for_each(|(&entry, &slot)| self.chains.push(slot, entry));
         let held = self.entries.slots();
         for ((pages, counts), order) in self.counts.iter_mut().zip(counts).zip(&mut self.orders) {
@@ -252,7 +285,7 @@ impl Counted {
 
     /// Returns the [sortable](Counted::sortable) value of an entry.
     pub(super) fn sortable_entry(&self, entry: u32) -> KeyValue<'_> {
-        self.sortable(self.entries.key(self.entries.columns() - 2, entry))
+        self.sortable(self.entries.key(1, entry))
     }
 
     /// Returns the [sortable](Counted::sortable) values of a group that pass a filter of `MIN` or `MAX`.
@@ -284,11 +317,11 @@ impl Counted {
         }
     }
 
-    /// Removes all values of a group. May be called before or after the group itself is removed.
-    pub(super) fn drop_group(&mut self, slot: u32) -> Result<()> {
+    /// Removes all values of a group. The group must still be in `groups`.
+    pub(super) fn drop_group(&mut self, slot: u32, groups: &KeyTable) -> Result<()> {
         while let Some(entry) = self.chains.pop(slot) {
             self.counts.iter_mut().for_each(|counts| *counts.get_mut(entry) = 0);
-            self.entries.remove(entry)?;
+            self.remove(entry, groups)?;
         }
         self.orders.iter_mut().flatten().for_each(|order| order.forget(slot));
         Ok(())

@@ -265,7 +265,7 @@ impl GroupAggregate {
             }
         }
         for (set, counted) in counted.iter_mut().enumerate() {
-            counted.apply(plan, set, input, (rows, &scratch.slots), retracted, &mut table.accumulators)?;
+            counted.apply(plan, set, input, (rows, &scratch.slots), retracted, table)?;
         }
         Ok(())
     }
@@ -279,7 +279,7 @@ impl GroupAggregate {
         }
         for &slot in touched.emptied.iter().filter(|&&slot| *counts.get(slot) > 0) {
             table.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
-            counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
+            counted.iter_mut().try_for_each(|counted| counted.drop_group(slot, &table.keys))?;
         }
         table.record_removals()
     }
@@ -389,8 +389,8 @@ impl GroupAggregate {
             }
             if *existed {
                 self.drop_views(slot)?;
+                self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot, &self.table.keys))?;
                 self.table.remove(slot)?;
-                self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot))?;
             } else {
                 // The group never had any state, so snapshots need no tombstone for it.
                 self.table.keys.forget(slot)?;

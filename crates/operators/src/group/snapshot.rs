@@ -35,8 +35,8 @@ use crate::aggregate::accumulator::{Accumulator, Kind};
 use crate::aggregate::plan::Plan;
 use crate::aggregate::remainders::Remainder;
 use crate::aggregate::state::{
-    Columns, RestoredValues, call_fields, check_rows, distinct_fields, freeze_calls, freeze_distinct, key_columns,
-    key_fields, list_copies_field, list_fields, restored_keys, with_columns,
+    RestoredValues, call_fields, check_rows, distinct_fields, freeze_calls, freeze_distinct, key_columns, key_fields,
+    list_copies_field, list_fields, restored_keys, with_columns,
 };
 use crate::operator::Frozen;
 use crate::sorted::snapshot::written_ms;
@@ -71,9 +71,9 @@ impl GroupAggregate {
         for set in 0..self.plan.sets.len() {
             tables.push(match self.counted.get_mut(set) {
                 Some(counted) => {
-                    let entries = Arc::new(vec![counted.entries.freeze(since, memory)]);
+                    let entries = Arc::new(vec![counted.freeze_entries(since, memory)]);
                     let counts = counted.counts.iter_mut().map(|counts| counts.freeze(memory)).collect();
-                    freeze_values(&self.plan, set, entries, counts)?
+                    freeze_values(&self.plan, set, &keys, entries, counts)?
                 }
                 None => {
                     // A distinct value cannot get a tombstone once its group's key has expired, so with a TTL all
@@ -267,43 +267,35 @@ fn value_fields(plan: &Plan, set: usize) -> Vec<Field> {
     std::iter::once(value).chain((0..set.filters.len()).map(count)).collect()
 }
 
-/// Returns the key columns and the value column of `entries`.
-fn entry_columns(plan: &Plan, set: usize, entries: &Arc<Vec<FrozenKeys>>) -> Result<Columns> {
-    let mut columns = key_columns(plan, entries, |row| row)?;
-    let value = value_fields(plan, set).swap_remove(0);
-    let gather = key_column(value.data_type(), Arc::clone(entries), plan.keys.len(), |row| row)?;
-    columns.push((value, gather));
-    Ok(columns)
-}
-
-/// Returns a function that reads the hash by which an entry is partitioned. This is the hash of its group's key, which
-/// is stored in the last column.
-fn placed_by(plan: &Plan) -> impl Fn(&FrozenKeys, RowRef) -> u64 + Clone + Send + 'static {
-    let column = plan.keys.len() + 1;
-    move |entries, row| entries.word(column, row.slot) as u64
-}
-
 fn freeze_values(
     plan: &Plan,
     set: usize,
+    groups: &Arc<Vec<FrozenKeys>>,
     entries: Arc<Vec<FrozenKeys>>,
     counts: Vec<FrozenPages<i64>>,
 ) -> Result<FrozenTable> {
     let name = format!("values{set}");
+    let owners = Arc::clone(&entries);
+    let group_of = move |row: RowRef| RowRef { slot: owners[0].word(0, row.slot) as u32, ..row };
+    let keys = key_columns(plan, groups, group_of)?;
+    let groups = Arc::clone(groups);
+    let hash = move |entries: &FrozenKeys, row: RowRef| groups[0].hash(entries.word(0, row.slot) as u32);
     let listed = Arc::clone(&entries);
-    let hash = placed_by(plan);
-    let all = move |show: Show<'_>| list(&listed, FrozenKeys::slots, &hash, show);
+    let hash_of_listed = hash.clone();
+    let all = move |show: Show<'_>| list(&listed, FrozenKeys::slots, &hash_of_listed, show);
     let listed = Arc::clone(&entries);
-    let hash = placed_by(plan);
     let changed = move |show: Show<'_>| list(&listed, FrozenKeys::changed_slots, &hash, show);
-    let mut table = FrozenTable::of_rows(&name, all).with_changes(&entries, changed);
-    table = with_columns(table, entry_columns(plan, set, &entries)?);
-    for (field, pages) in value_fields(plan, set).into_iter().skip(1).zip(counts) {
+    let mut count_fields = value_fields(plan, set);
+    let value = count_fields.remove(0);
+    let values =
+        |entries: &Arc<Vec<FrozenKeys>>, column| key_column(value.data_type(), Arc::clone(entries), column, |row| row);
+
+    let mut table = with_columns(FrozenTable::of_rows(&name, all).with_changes(&entries, changed), keys);
+    table = table.with_column(value.clone(), values(&entries, 1)?);
+    for (field, pages) in count_fields.into_iter().zip(counts) {
         table = table.with_column(field, word_cells(DataType::Int64, Arc::new(vec![pages]), |count| Some(*count)));
     }
     let gone = removed(&entries);
-    let tombstones = Arc::clone(&gone);
-    let hash = placed_by(plan);
-    let listed = move |show: Show<'_>| list(&tombstones, FrozenKeys::slots, &hash, show);
-    Ok(table.with_gone(with_columns(FrozenTable::of_rows(&name, listed), entry_columns(plan, set, &gone)?)))
+    let tombstones = with_columns(FrozenTable::of_keys(&name, &gone), key_columns(plan, &gone, |row| row)?);
+    Ok(table.with_gone(tombstones.with_column(value.clone(), values(&gone, plan.keys.len())?)))
 }

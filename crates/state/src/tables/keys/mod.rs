@@ -279,18 +279,31 @@ impl KeyTable {
         self.forget(slot)
     }
 
-    /// Removes the keys in `slots`, like [`KeyTable::remove`] but with overlapping cache misses.
+    /// Like [`KeyTable::remove`], for a key whose first column is the slot of its owner in `owners`. That slot may be reused, so the
+    /// tombstone has the owner's hash and columns instead.
     ///
     /// # Errors
     /// Same as [`KeyTable::remove`].
-    pub fn remove_all(&mut self, slots: &[u32]) -> Result<()> {
-        for slots in slots.chunks(STRIDE) {
-            black_box(slots.iter().fold(0, |all, &slot| all | self.hash(slot)));
-            self.index.prefetch(slots.iter().map(|&slot| self.hash(slot)));
-            self.columns.iter().for_each(|column| column.prefetch(slots));
-            slots.iter().try_for_each(|&slot| self.remove(slot))?;
-        }
-        Ok(())
+    pub fn remove_owned(&mut self, slot: u32, owners: &Self) -> Result<()> {
+        let (KeyValue::Word(owner), [_, own @ ..]) = (self.key(0, slot), self.columns.as_slice()) else {
+            return Err(Error::internal("a key has no owner"));
+        };
+        let owner = owner as u32;
+        let mut tombstones = mem::take(&mut self.tombstones).unwrap_or_else(|| {
+            let forms: Vec<Form> = owners.columns.iter().chain(own).map(KeyColumn::form).collect();
+            Box::new(Tombstones::new(Self::new(&forms, 0)))
+        });
+        let of_owner = owners.columns.iter().map(|column| column.value(owner));
+        let key = of_owner.chain(own.iter().map(|column| column.value(slot)));
+        tombstones.add(self.len(), |fresh| fresh.push_unindexed(owners.hash(owner), key))?;
+        self.tombstones = Some(tombstones);
+        self.forget(slot)
+    }
+
+    /// Loads the parts of the table that the removal of `slots` reads into the CPU cache, so that these misses overlap.
+    pub fn prefetch_removals(&self, slots: &[u32]) {
+        black_box(slots.iter().fold(0, |all, &slot| all | self.hash(slot)));
+        self.index.prefetch(slots.iter().map(|&slot| self.hash(slot)));
     }
 
     /// Removes the key in `slot` without a tombstone. Use this for tables whose rows are in no snapshot.
@@ -373,15 +386,13 @@ impl KeyTable {
     /// Appends the key from `slot` of `other`, with `number` as an extra last column that makes it unique in this
     /// table. The key is not indexed and cannot be looked up.
     pub(crate) fn push_numbered(&mut self, other: &Self, slot: u32, number: i64) -> Result<()> {
-        let (last, columns) = self
-            .columns
-            .split_last_mut()
-            .ok_or_else(|| Error::internal("a table has no column for sequence numbers"))?;
-        for (column, other) in columns.iter_mut().zip(&other.columns) {
-            column.push(other.value(slot))?;
-        }
-        last.push(KeyValue::Word(number))?;
-        self.hashes.push(other.hash(slot));
+        let key = other.columns.iter().map(|column| column.value(slot));
+        self.push_unindexed(other.hash(slot), key.chain([KeyValue::Word(number)]))
+    }
+
+    fn push_unindexed<'a>(&mut self, hash: u64, key: impl Iterator<Item = KeyValue<'a>>) -> Result<()> {
+        self.columns.iter_mut().zip(key).try_for_each(|(column, value)| column.push(value))?;
+        self.hashes.push(hash);
         Ok(())
     }
 
