@@ -107,6 +107,17 @@ FROM orders o LEFT JOIN customers c ON o.customer_id = c.customer_id GROUP BY c.
 -- enriched-orders: updates
 SELECT o.order_id, o.status, o.amount, c.name FROM orders o JOIN customers c ON o.customer_id = c.customer_id;
 
+-- customer-totals: updates
+SELECT c.customer_id, c.name, t.orders, t.spent
+FROM (SELECT customer_id, COUNT(*) AS orders, SUM(amount) AS spent FROM orders GROUP BY customer_id) t
+JOIN customers c ON t.customer_id = c.customer_id;
+
+-- repeated-searches:
+SELECT p.event_id, s.event_id AS search FROM events p JOIN events s
+  ON p.country = s.country AND s.ts BETWEEN p.ts - INTERVAL '30' SECOND AND p.ts
+  AND LOWER(p.url) > LOWER(s.url) AND p.amount > s.amount * 180
+WHERE p.kind = 'purchase' AND s.kind = 'search';
+
 -- largest-orders: updates
 SELECT product, order_id, amount FROM (
   SELECT *, ROW_NUMBER() OVER (PARTITION BY product ORDER BY amount DESC, order_id) AS place FROM orders)

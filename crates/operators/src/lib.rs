@@ -27,6 +27,7 @@ pub mod partial_keys;
 pub mod pattern;
 pub mod portion;
 pub mod rank;
+mod repetition;
 pub mod select;
 mod sorted;
 pub mod temporal_filter;

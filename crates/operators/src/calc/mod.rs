@@ -10,6 +10,7 @@ mod common_subexpressions;
 mod eager_case;
 mod failures;
 mod former;
+mod one_sided;
 mod partial_rows;
 mod unsettled;
 
@@ -43,6 +44,7 @@ use crate::select::Filter;
 use common_subexpressions::share;
 pub(crate) use failures::failure_reason;
 pub use former::FormerCalc;
+pub(crate) use one_sided::PerRowCondition;
 use unsettled::Unsettled;
 
 /// The maximum size of the columns that are computed at once, and therefore of one computed row.

@@ -14,6 +14,9 @@ use super::side::NONE;
 use crate::element::{Batch, RowOp};
 use crate::sorted::SplitRows;
 
+/// The number of changes whose stored rows are loaded into the CPU cache together.
+const PREFETCHED_ROWS: usize = 512;
+
 /// A batch while its rows are being stored. All vectors but `values` have one element per row.
 struct IncomingRows<'a> {
     input: usize,
@@ -66,7 +69,6 @@ impl Join {
             matchable = in_time;
         }
         let key_slots = self.look_up_keys(&keys, &hashes, &matchable)?;
-        self.sides[input].prefetch(&values, &key_slots);
         let duplicates = self.find_duplicates((input, &batch), (&key_slots, &values), &mut row_slots);
         let netted = self.net((input, &batch), (&key_slots, &values), &mut row_slots)?;
         self.update_indexes(1 - input, &key_slots)?;
@@ -104,8 +106,11 @@ impl Join {
         let has_hot_keys = rows.input == 0 && self.plan.counts_by_key();
         let mut rows_by_slot: HashMap<u32, usize> = HashMap::new();
         for row in 0..rows.batch.len() {
-            let Some(key) = rows.key_of(row) else { continue };
             let side = &mut self.sides[rows.input];
+            if row.is_multiple_of(PREFETCHED_ROWS) {
+                side.prefetch(rows.values, rows.key_slots, row..rows.batch.len().min(row + PREFETCHED_ROWS));
+            }
+            let Some(key) = rows.key_of(row) else { continue };
             if !adds(rows.batch, row) {
                 let removed = side.retract(&self.keys, rows.values, (key, row), None)?;
                 self.expiry_counts.unmatched_changes +=

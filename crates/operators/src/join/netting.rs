@@ -151,6 +151,7 @@ impl Join {
                 _ => None,
             };
             let rest = ranges.map(|ranges| packed(&ranges.rest_reads)).transpose()?;
+            side.prefetch(values, keys, 0..rows);
             packed(shown)?.pair_off(counting(), |old, new| {
                 let replaces = !comes(old) && comes(new);
                 if !replaces || (keys[old] != NONE && side.find(values, keys[old], old).is_none()) {

@@ -13,6 +13,7 @@ use weir_types::{Error, Result};
 use super::plan::{InputColumn, JoinPlan};
 use super::side::{NONE, Side};
 use crate::aggregate::result_columns::collect;
+use crate::repetition::Repetition;
 use crate::select::take;
 use crate::sorted::ColumnLocation;
 
@@ -34,42 +35,9 @@ pub(super) struct Pairs<'a> {
 pub(super) struct GatherCache<'a> {
     /// The row indices, or `None` if the pairs select all rows of the batch in order.
     indices: OnceCell<Option<UInt32Array>>,
-    repeated: OnceCell<Option<Repeated>>,
+    /// The distinct slots and the index of each pair's slot among them, if most slots repeat.
+    repeated: OnceCell<Option<(Vec<u32>, UInt32Array)>>,
     packed: OnceCell<Vec<Option<PackedRow<'a>>>>,
-}
-
-/// The deduplicated stored rows of pairs in which most rows repeat, so that each row is decoded only once.
-struct Repeated {
-    slots: Vec<u32>,
-    /// For each pair, its index into `slots`.
-    picks: UInt32Array,
-}
-
-impl Repeated {
-    /// The size of the deduplication cache. An evicted row is decoded again.
-    const REMEMBERED: usize = 2048;
-    /// The minimum number of pairs for which deduplication pays off.
-    const PAIRS_MIN: usize = 64;
-
-    /// Deduplicates the slots. Returns `None` unless that saves at least half of the work.
-    fn among(all: &[u32]) -> Option<Self> {
-        let (&first, true) = (all.first()?, all.len() >= Self::PAIRS_MIN) else { return None };
-        let mut seen = [(first, 0); Self::REMEMBERED];
-        let mut slots = vec![first];
-        let mut picks = Vec::with_capacity(all.len());
-        for &slot in all {
-            let seen = &mut seen[slot as usize % Self::REMEMBERED];
-            if seen.0 != slot {
-                if 2 * slots.len() >= all.len() {
-                    return None;
-                }
-                *seen = (slot, slots.len() as u32);
-                slots.push(slot);
-            }
-            picks.push(seen.1);
-        }
-        Some(Self { slots, picks: picks.into() })
-    }
 }
 
 impl<'a> Pairs<'a> {
@@ -86,14 +54,17 @@ impl<'a> Pairs<'a> {
                 None => Ok(new_null_array(field.data_type(), self.rows.len())),
             };
         }
-        let repeated = found.repeated.get_or_init(|| Repeated::among(self.slots)).as_ref();
-        let slots = repeated.map_or(self.slots, |repeated| &repeated.slots);
+        let repeated = found.repeated.get_or_init(|| {
+            let Repetition { firsts, picks } = Repetition::among(self.slots)?;
+            Some((firsts.iter().map(|first| self.slots[*first as usize]).collect(), picks))
+        });
+        let slots = repeated.as_ref().map_or(self.slots, |(slots, _)| slots);
         let values = match self.plan.inputs[input].places[column] {
             ColumnLocation::Key(key) => self.of_keys(slots, key, field.data_type()),
             ColumnLocation::Value(value) => self.of_kept((found, slots), value, field.data_type()),
         }?;
         match repeated {
-            Some(Repeated { picks, .. }) => take(&values, picks).map_err(|error| failed(&error)),
+            Some((_, picks)) => take(&values, picks).map_err(|error| failed(&error)),
             None => Ok(values),
         }
     }
@@ -173,19 +144,4 @@ impl<'a> Pairs<'a> {
 
 pub(super) fn failed(error: &ArrowError) -> Error {
     Error::internal("joined rows do not fit the schema").with_detail(error.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeated_matches_are_listed_once_unless_evicted_from_the_cache() {
-        let other = 7 + Repeated::REMEMBERED as u32;
-        let all = [[3, 7, NONE].repeat(30), vec![other, 7, 3]].concat();
-        let Repeated { slots, picks } = Repeated::among(&all).unwrap();
-        assert_eq!(slots, [3, 7, NONE, other, 7]);
-        assert_eq!(picks.values().iter().map(|pick| slots[*pick as usize]).collect::<Vec<_>>(), all);
-        assert!(Repeated::among(&(0..100).map(|pair| pair * 2 / 3).collect::<Vec<_>>()).is_none());
-    }
 }

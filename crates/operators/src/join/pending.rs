@@ -426,6 +426,10 @@ impl Join {
         let tested = RecordBatch::try_new_with_options(condition.schema.clone(), columns, &options);
         drop(found);
         let tested = tested.map_err(|error| failed(&error))?;
+        let ids = if kept == 0 { [slots, rows] } else { [rows, slots] };
+        if let Some(value) = condition.per_row.as_ref().and_then(|per_row| per_row.evaluate(&tested, ids)) {
+            return passed_pairs(value, rows.len(), failures);
+        }
         if let FailedPairs::Tallied(tally) = failures {
             let op_of = |pair: usize| if pending.adds(rows[pair] as usize) { RowOp::Insert } else { RowOp::Delete };
             return tally.test(&condition.expr, &tested, &op_of).map(Some);
@@ -448,8 +452,7 @@ impl Condition {
     /// Evaluates the condition on the columns that it reads.
     fn test(&self, pairs: &RecordBatch, failures: FailedPairs<'_>) -> Result<Option<BooleanBuffer>> {
         let count = pairs.num_rows();
-        let value = match (self.expr.evaluate(pairs), failures) {
-            (Ok(value), FailedPairs::Reported(rejections)) => rejections.record(count, Vec::new()).map(|()| value)?,
+        match (self.expr.evaluate(pairs), failures) {
             (Err(error), FailedPairs::Reported(_) | FailedPairs::Ignored) if error.code == Code::InvalidArgument => {
                 if count == 1 {
                     if let FailedPairs::Reported(rejections) = failures {
@@ -463,18 +466,25 @@ impl Condition {
                     let mask = self.test(&half, failures)?;
                     passed.append_buffer(&mask.unwrap_or_else(|| BooleanBuffer::new_set(half.num_rows())));
                 }
-                return Ok(Some(passed.finish()));
+                Ok(Some(passed.finish()))
             }
-            (value, _) => value?,
-        };
-        Ok(match value {
-            ColumnarValue::Scalar(ScalarValue::Boolean(Some(true))) => None,
-            ColumnarValue::Scalar(_) => Some(BooleanBuffer::new_unset(count)),
-            ColumnarValue::Array(array) => match array.as_boolean_opt() {
-                Some(passed) if passed.null_count() > 0 => Some(prep_null_mask_filter(passed).values().clone()),
-                Some(passed) => Some(passed.values().clone()),
-                None => return Err(Error::internal("the condition of a join is not boolean")),
-            },
-        })
+            (value, _) => passed_pairs(value?, count, failures),
+        }
     }
+}
+
+/// Converts the value of a condition that has not failed for any of `count` pairs to a mask. `None` means that all pass.
+fn passed_pairs(value: ColumnarValue, count: usize, failures: FailedPairs<'_>) -> Result<Option<BooleanBuffer>> {
+    if let FailedPairs::Reported(rejections) = failures {
+        rejections.record(count, Vec::new())?;
+    }
+    Ok(match value {
+        ColumnarValue::Scalar(ScalarValue::Boolean(Some(true))) => None,
+        ColumnarValue::Scalar(_) => Some(BooleanBuffer::new_unset(count)),
+        ColumnarValue::Array(array) => match array.as_boolean_opt() {
+            Some(passed) if passed.null_count() > 0 => Some(prep_null_mask_filter(passed).values().clone()),
+            Some(passed) => Some(passed.values().clone()),
+            None => return Err(Error::internal("the condition of a join is not boolean")),
+        },
+    })
 }

@@ -10,7 +10,7 @@ use weir_types::{Error, Result};
 
 use super::bounds::{BoundKind, Bounds};
 use super::ranges::Ranges;
-use crate::calc::Expr;
+use crate::calc::{Expr, PerRowCondition};
 use crate::sorted::RowPlan;
 
 /// A column of one of the inputs.
@@ -24,6 +24,8 @@ pub(super) struct InputColumn {
 #[derive(Debug)]
 pub(super) struct Condition {
     pub(super) expr: Expr,
+    /// A faster form of `expr`, if there is one.
+    pub(super) per_row: Option<PerRowCondition>,
     pub(super) can_fail: bool,
     /// The columns that it reads.
     pub(super) reads: Vec<InputColumn>,
@@ -97,7 +99,10 @@ impl JoinPlan {
                 let is_text = |field: &FieldRef| matches!(Form::of(field.data_type()), Ok(Form::Bytes));
                 let reads_texts = schema.fields().iter().any(is_text);
                 let can_fail = logical.as_ref().is_some_and(weir_functions::failure::can_fail);
-                Some(Condition { expr, can_fail, reads: reads.into_iter().map(place).collect(), reads_texts, schema })
+                let reads: Vec<InputColumn> = reads.into_iter().map(place).collect();
+                let read_inputs: Vec<usize> = reads.iter().map(|column| column.input).collect();
+                let per_row = PerRowCondition::of(&expr, &schema, &read_inputs);
+                Some(Condition { expr, per_row, can_fail, reads, reads_texts, schema })
             }
         };
         let retracting = [spec.inputs[0].retracting, spec.inputs[1].retracting];

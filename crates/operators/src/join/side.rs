@@ -1,6 +1,7 @@
 //! Stores the rows of one join input by key. The rows of each key form a linked list.
 
 use std::hint::black_box;
+use std::ops::Range;
 
 use hashbrown::HashSet;
 use weir_state::expiry::Expiry;
@@ -308,10 +309,10 @@ impl Side {
         self.deleted.as_ref().is_some_and(|deleted| *deleted.get(slot))
     }
 
-    /// Loads the stored rows that a batch probably retracts into the CPU cache. `keys` has the key slot of each row.
-    pub(super) fn prefetch(&mut self, values: &[Values], keys: &[u32]) {
+    /// Loads the stored rows that some rows of a batch probably retract into the CPU cache. `keys` has the key slot of each row.
+    pub(super) fn prefetch(&mut self, values: &[Values], keys: &[u32], rows: Range<usize>) {
         let Some(identity) = &mut self.identity else { return };
-        let changes = keys.iter().copied().zip(0..).filter(|(key, _)| *key != NONE);
+        let changes = keys[rows.clone()].iter().copied().zip(rows).filter(|(key, _)| *key != NONE);
         let slots = identity.prefetch(&self.rows, values, changes);
         for links in self.previous.iter().chain([&self.next]) {
             black_box(slots.iter().fold(0, |all, &slot| all | links.get(slot)));
