@@ -17,8 +17,14 @@ pub(super) struct Input<'a> {
     empty: u32,
 }
 
+#[cold]
 fn ends() -> DecodeError {
     DecodeError::of("the record ends in the middle of a value")
+}
+
+#[cold]
+fn out_of_range(index: i64, alternatives: usize) -> DecodeError {
+    DecodeError::of(format!("union or enum index {index} is out of range for {alternatives} alternatives"))
 }
 
 impl<'a> Input<'a> {
@@ -26,6 +32,7 @@ impl<'a> Input<'a> {
         Self { rest, empty: 0 }
     }
 
+    #[inline]
     pub(super) fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
         let (taken, rest) = self.rest.split_at_checked(length).ok_or_else(ends)?;
         self.rest = rest;
@@ -74,9 +81,36 @@ impl<'a> Input<'a> {
     }
 
     /// Reads a length-prefixed string or bytes value.
+    #[inline]
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = self.long()?;
         self.take(usize::try_from(length).map_err(|_| DecodeError::of("a length is negative"))?)
+    }
+
+    /// Reads a string if it consists of ASCII characters. Returns the input from its start, which lets the caller copy whole
+    /// blocks, and its length.
+    #[inline(always)]
+    pub(super) fn ascii(&mut self) -> Option<(&'a [u8], usize)> {
+        const HIGH_BITS: u128 = u128::from_le_bytes([0x80; 16]);
+        let (length, content) = match self.rest {
+            [first @ 0..0x80, content @ ..] if first & 1 == 0 => (usize::from(first >> 1), content),
+            [low @ 0x80..=0xff, high @ 0..0x80, content @ ..] if low & 1 == 0 => {
+                (usize::from(low & 0x7f) >> 1 | usize::from(*high) << 6, content)
+            }
+            _ => return None,
+        };
+        let (string, rest) = content.split_at_checked(length)?;
+        // The standard check reads a short string byte by byte.
+        let is_ascii = match content.first_chunk() {
+            Some(block) if length < size_of::<u128>() => {
+                u128::from_le_bytes(*block) & HIGH_BITS & ((1 << (8 * length)) - 1) == 0
+            }
+            _ => string.is_ascii(),
+        };
+        is_ascii.then(|| {
+            self.rest = rest;
+            (content, length)
+        })
     }
 
     /// Reads `size` bytes, or length-prefixed bytes if `size` is `None`.
@@ -116,12 +150,10 @@ impl<'a> Input<'a> {
     }
 
     /// Reads the index of a union branch or enum symbol, which must be less than `of`.
+    #[inline(always)]
     pub(super) fn choice(&mut self, of: usize) -> Result<usize, DecodeError> {
         let index = self.long()?;
-        let choice = usize::try_from(index).ok().filter(|index| *index < of);
-        choice.ok_or_else(|| {
-            DecodeError::of(format!("union or enum index {index} is out of range for {of} alternatives"))
-        })
+        usize::try_from(index).ok().filter(|index| *index < of).ok_or_else(|| out_of_range(index, of))
     }
 
     /// Reads a block header of an array or map. Returns the element count and the optional size in bytes, or `None`
@@ -197,6 +229,19 @@ impl<'a> Input<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn the_fast_path_reads_exactly_the_ascii_strings(string in "[a-z]{0,20}é?[a-z]{0,2}|a{60,70}é?", after in "[aé]{0,20}") {
+            let zigzag = 2 * string.len();
+            let length = if zigzag < 0x80 { vec![zigzag as u8] } else { vec![zigzag as u8 | 0x80, (zigzag >> 7) as u8] };
+            let record = [&length, string.as_bytes(), after.as_bytes()].concat();
+            let mut input = Input::new(&record);
+            let found = input.ascii().map(|(content, length)| &content[..length]);
+            assert_eq!(found, string.is_ascii().then_some(string.as_bytes()));
+            assert_eq!(input.rest, if string.is_ascii() { after.as_bytes() } else { &record });
+        }
+    }
 
     #[test]
     fn numbers_are_as_long_as_they_need() {

@@ -429,7 +429,30 @@ impl How {
         }
     }
 
+    /// Appends the next value. Most are nullable or strings, which need no call.
+    #[inline(always)]
     fn read(
+        &self,
+        schema: &Schema,
+        input: &mut Input<'_>,
+        column: &mut Column,
+        misfits: &mut Misfits,
+    ) -> Result<(), DecodeError> {
+        let how = match self {
+            Self::Union(branches) => match &branches[input.choice(branches.len())?] {
+                Some(how) => how,
+                None => return column.push_null(),
+            },
+            how => how,
+        };
+        if matches!(how, Self::Text) && push_ascii(input, column, misfits.verdict) {
+            return Ok(());
+        }
+        how.read_any(schema, input, column, misfits)
+    }
+
+    #[inline(never)]
+    fn read_any(
         &self,
         schema: &Schema,
         input: &mut Input<'_>,
@@ -509,12 +532,7 @@ impl How {
                 column.push_text(&symbols[symbol])
             }
             Self::Uuid => column.push_text(&uuid(input.take(16)?)),
-            Self::Union(branches) => {
-                return match &branches[input.choice(branches.len())?] {
-                    Some(how) => how.read(schema, input, column, misfits),
-                    None => column.push_null(),
-                };
-            }
+            Self::Union(_) => return self.read(schema, input, column, misfits),
             Self::Misfit(id) => {
                 input.skip(schema, *id, 0)?;
                 let value = format!("a value of type {}", schema.of(*id).kind.name());
@@ -545,9 +563,11 @@ impl How {
             (Self::Map(how), Values::Maps(entries, _)) => {
                 let [keys, values] = entries.as_mut();
                 input.elements(|input| {
-                    let key = String::from_utf8_lossy(input.bytes()?);
-                    if !keys.push_text(&key) {
-                        return Err(keys.misfit(&key));
+                    if !push_ascii(input, keys, Verdict::Open) {
+                        let key = String::from_utf8_lossy(input.bytes()?);
+                        if !keys.push_text(&key) {
+                            return Err(keys.misfit(&key));
+                        }
                     }
                     how.read(schema, input, values, misfits)
                 })
@@ -560,11 +580,15 @@ impl How {
     }
 }
 
+/// Appends the next string to a string column if it consists of ASCII characters, and otherwise consumes nothing.
+#[inline(always)]
+fn push_ascii(input: &mut Input<'_>, column: &mut Column, verdict: Verdict) -> bool {
+    matches!(column.values, Values::Texts(..))
+        && input.ascii().is_some_and(|(content, length)| column.push_utf8(content, length, verdict))
+}
+
 fn push_text(bytes: &[u8], column: &mut Column, misfits: &mut Misfits) -> Result<(), DecodeError> {
-    if bytes.is_ascii() && column.push_utf8(bytes, bytes.len(), misfits.verdict) {
-        return Ok(());
-    }
-    match std::str::from_utf8(bytes) {
+    match simdutf8::basic::from_utf8(bytes) {
         Ok(text) if column.push_text(text) => Ok(()),
         Ok(text) => misfits.handle(column, text),
         Err(_) => misfits.handle(column, "non-UTF-8 data"),
