@@ -36,7 +36,7 @@ pub(crate) use frozen::Destination;
 pub use frozen::{FrozenSpill, write_spilled};
 pub use items::{
     Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, LoadCounts,
-    MergedItems, OUTLINED_KEYS, Outline, RowLoader, RowOrder, SPARE_ROWS_PARTS, WritePosition,
+    MergedItems, OUTLINED_KEYS, Outline, RowLoader, RowOrder,
 };
 pub use map::{MapEntries, SpilledMap};
 pub use merge::{Merge, Merged};

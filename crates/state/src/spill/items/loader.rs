@@ -31,7 +31,7 @@ const READ_AHEAD_BYTES_MIN: usize = 2 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
 
 /// A function that appends the position of the row in a slot.
-pub type WritePosition = Box<dyn Fn(u32, &mut Vec<u8>) + Send>;
+type WritePosition = Box<dyn Fn(u32, &mut Vec<u8>) + Send>;
 
 /// The order of the rows of an eviction.
 pub struct RowOrder {

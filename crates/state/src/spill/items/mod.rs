@@ -32,7 +32,7 @@ use crate::tables::keys::KeyValue;
 pub(super) use eviction::ItemEviction;
 use index::LoadedIndex;
 pub use index::{IndexEntries, IndexEntry};
-pub use loader::{LoadCounts, OUTLINED_KEYS, RowLoader, RowOrder, WritePosition};
+pub use loader::{LoadCounts, OUTLINED_KEYS, RowLoader, RowOrder};
 pub use merge::{ItemMerge, MergedItems};
 pub use outline::{Bounds, Outline};
 pub(super) use outline::{OutlinedBytes, read_outlines};
@@ -49,7 +49,7 @@ const SPARE_ROWS_MIN: usize = 8;
 /// The factor by which the spare rows of a key grow when they have not sufficed.
 const SPARE_ROWS_GROWTH: usize = 4;
 /// The spare rows are at most one part in this many of a key's rows.
-pub const SPARE_ROWS_PARTS: usize = 16;
+const SPARE_ROWS_PARTS: usize = 16;
 
 /// The hash of the lookup columns of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
