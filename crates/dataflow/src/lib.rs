@@ -18,8 +18,8 @@ pub mod write_lease;
 
 // These modules of the operators are part of the contract of connectors.
 pub use runtime::{
-    chain, channel, exchange, grants, in_flight, input_gate, memory, metrics, packs, plan, source_reader, spill,
-    subtask,
+    backlogs, chain, channel, exchange, grants, in_flight, input_gate, memory, metrics, packs, plan, source_reader,
+    spill, subtask,
 };
 pub use weir_operators::{calc, clock, dead_letters, element, lookup, warnings};
 use weir_types::Result;

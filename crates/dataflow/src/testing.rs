@@ -318,6 +318,7 @@ impl LocalJob {
         let (reporter, events) = mpsc::channel(1024);
         let mut job = Self { controls: BTreeMap::new(), events, tasks: BTreeMap::new(), metrics: BTreeMap::new() };
         let packer = Arc::default();
+        let backlogs = Arc::default();
         for (number, plan) in (1..).zip(plans) {
             let (control, commands) = mpsc::channel(16);
             let metrics = Arc::new(SubtaskMetrics::default());
@@ -337,6 +338,7 @@ impl LocalJob {
                 grants: SnapshotGrants::unlimited(),
                 copies: LocalCopies::none(),
                 packer: Arc::clone(&packer),
+                backlogs: Arc::clone(&backlogs),
                 metrics: Arc::clone(&metrics),
                 memory: Arc::clone(&memory),
                 debloat: DebloatTarget::OFF,

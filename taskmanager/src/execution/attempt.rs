@@ -11,6 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use weir_dataflow::ConnectorFactory;
+use weir_dataflow::backlogs::Backlogs;
 use weir_dataflow::channel::{ChannelReceiver, ChannelSender, DeferredWakes, debloated_channel};
 use weir_dataflow::grants::SnapshotGrants;
 use weir_dataflow::memory::MemoryBudget;
@@ -92,6 +93,7 @@ pub(crate) struct Host {
 struct JobResources {
     files: tokio::runtime::Handle,
     packer: Arc<Packer>,
+    backlogs: Arc<Backlogs>,
     functions: Option<Arc<dyn FunctionRuntime>>,
 }
 
@@ -145,6 +147,7 @@ impl Host {
         let job = JobResources {
             files: self.writers.of_job(&deployment.placements, &self.id).clone(),
             packer: Arc::default(),
+            backlogs: Arc::default(),
             functions: job_runtime(&self.workers, deployment),
         };
         let mut launched = BTreeMap::new();
@@ -162,7 +165,7 @@ impl Host {
         job: JobResources,
         cancelled: CancellationToken,
     ) -> Result<Launched> {
-        let JobResources { files, packer, functions } = job;
+        let JobResources { files, packer, backlogs, functions } = job;
         let (control, inbox) = mpsc::channel(CONTROLS_MAX);
         let span = weir_service::job_log::span(&plan.id.job);
         // The metrics hold warnings, which are logged in the span in which they were created.
@@ -187,6 +190,7 @@ impl Host {
             grants: self.grants.clone(),
             copies: self.copies.clone(),
             packer,
+            backlogs,
             metrics: metrics.clone(),
             memory: self.memory.for_job(&id.job),
             debloat: self.debloat,
@@ -252,6 +256,7 @@ struct Parts {
     grants: Arc<SnapshotGrants>,
     copies: Arc<LocalCopies>,
     packer: Arc<Packer>,
+    backlogs: Arc<Backlogs>,
     metrics: Arc<SubtaskMetrics>,
     memory: Arc<MemoryBudget>,
     debloat: DebloatTarget,
@@ -275,6 +280,7 @@ async fn run(
         grants,
         copies,
         packer,
+        backlogs,
         metrics,
         memory,
         debloat,
@@ -293,6 +299,7 @@ async fn run(
         grants,
         copies,
         packer,
+        backlogs,
         metrics,
         memory: Arc::clone(&memory),
         debloat,

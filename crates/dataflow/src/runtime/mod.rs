@@ -2,6 +2,7 @@
 //! their shared memory budget.
 
 mod admission;
+pub mod backlogs;
 pub mod chain;
 pub mod channel;
 mod destination;

@@ -251,6 +251,13 @@ impl SourceReader {
         }
     }
 
+    /// Returns whether many records wait to be read. Unlike a source that keeps up, it then has no latency to lose.
+    pub(crate) fn is_behind(&self) -> bool {
+        let has_many = |index| self.source.readable_lag(index).is_none_or(|lag| lag >= alignment::BACKLOG_RECORDS_MIN);
+        let mut splits = self.splits.iter().enumerate();
+        !self.pairing.is_shadow && splits.any(|(index, split)| split.awaits_records() && has_many(index))
+    }
+
     /// Returns the position of every split. The reader must not be [partway through a batch](SourceReader::is_between).
     pub fn positions(&self) -> Vec<SplitPosition> {
         let position = |(index, split): (usize, &Split)| match self.source.resume_point(index) {

@@ -109,6 +109,7 @@ mod tests {
             grants: SnapshotGrants::unlimited(),
             copies: LocalCopies::none(),
             packer: Arc::default(),
+            backlogs: Arc::default(),
             metrics: Arc::default(),
             memory,
             debloat: DebloatTarget::OFF,

@@ -50,6 +50,7 @@ use crate::batch_size::BatchSizer;
 use crate::delivery::{OutputNeeds, Retractions};
 use crate::output_position::OutputPosition;
 use crate::read_schedule::ReadSchedule;
+use crate::runtime::backlogs::BacklogReporter;
 use crate::runtime::chain::{Link, Node, OperatorChain, Stage, named};
 use crate::runtime::channel::ChannelSender;
 use crate::runtime::exchange::{BatchLimits, Outputs};
@@ -82,6 +83,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         grants,
         copies,
         packer,
+        backlogs,
         metrics,
         memory,
         debloat,
@@ -137,7 +139,8 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
     let is_held = matches!(input, Input::Source(_)) && handover::must_hold_sources(&plan);
     let key_sampler = KeySampler::of(&plan, head.id);
     let is_keyed = matches!(input, Input::Gate(_)) && head.uid.is_some() && head.spec.table().is_none();
-    let mini_batcher = is_keyed.then(|| MiniBatcher::of(&plan.graph, head, factory, debloat, &memory));
+    let mini_batcher = is_keyed.then(|| MiniBatcher::of(&plan.graph, head, factory, debloat, &memory, &backlogs));
+    let backlog = matches!(input, Input::Source(_)).then(|| BacklogReporter::new(&backlogs, head.id, plan.id.index));
     let incremental = plan.graph.options.checkpoints_incremental;
     let snapshots = Snapshots::new(plan.id.clone(), files, grants, events, incremental)
         .with_copies(copies)
@@ -157,6 +160,7 @@ pub(super) async fn build(context: SubtaskContext<'_>) -> Result<Subtask> {
         snapshots,
         metrics,
         mini_batcher,
+        backlog,
         work: std::collections::VecDeque::new(),
         triggers: std::collections::VecDeque::new(),
         delayed: None,

@@ -2,7 +2,8 @@
 //!
 //! An operator emits the net change of each key once per batch. By default, a subtask collects rows for at most as long as
 //! its previous batch has taken. A subtask that is mostly idle therefore delays no row, whereas one with a backlog gets
-//! batches as large as debloating permits.
+//! batches as large as debloating permits. While a source is [behind](crate::runtime::backlogs), rows also wait for as long as
+//! it has been behind, and so do the changes of a join.
 //!
 //! Invariant: a watermark may fall behind later rows, and the rows of a join's inputs may pass each other. No other work
 //! changes its order.
@@ -21,6 +22,7 @@ use super::merge_trial::{MergeTrial, RowCounts};
 use super::postponement::Postponement;
 use crate::ConnectorFactory;
 use crate::batch_size::BatchSizer;
+use crate::runtime::backlogs::{Backlogs, UpstreamBacklogs};
 use crate::runtime::exchange::BatchLimits;
 use crate::runtime::input_gate::have_same_types;
 use crate::runtime::memory::MemoryBudget;
@@ -32,17 +34,19 @@ const BYTES_MAX: u64 = 16 << 20;
 const MEMORY_PARTS: u64 = 64;
 /// A batch that takes less time is not worth a timer.
 const COST_MIN: Duration = Duration::from_millis(1);
+/// A source that has been behind for less time may only be opening a small file.
+const BACKLOG_MIN: Duration = Duration::from_millis(20);
 /// The longest wait of rows whose results are visible at once.
 const VISIBLE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// The longest wait of rows for which large keys are reloaded, unless they are [postponed](super::postponement).
 const RELOAD_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The wait of rows whose results become visible only with a checkpoint.
+/// The wait of rows whose results become visible only with a checkpoint, and the longest wait during a backlog.
 const INVISIBLE_WAIT: Duration = Duration::from_secs(1);
 
 /// The time for which rows are collected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wait {
-    /// Only if the operator reloads large keys.
+    /// Only if the operator reloads large keys, or during a backlog.
     Never,
     AfterWork,
     Always(Duration),
@@ -51,6 +55,8 @@ enum Wait {
 /// The rows that a subtask has received and not queued as work.
 pub(super) struct MiniBatcher {
     wait: Wait,
+    /// Present if rows wait during a backlog.
+    backlogs: Option<UpstreamBacklogs>,
     /// The number of rows that the job has requested.
     fixed_rows: Option<usize>,
     /// Present if mini-batches are worth their cost only if they reduce the number of changes.
@@ -90,13 +96,18 @@ impl MiniBatcher {
         factory: &dyn ConnectorFactory,
         debloat: DebloatTarget,
         memory: &Arc<MemoryBudget>,
+        backlogs: &Arc<Backlogs>,
     ) -> Self {
         let is_prompt = |operator: &Operator| matches!(&operator.spec, OperatorSpec::Sink(sink) if factory.publishes_between_checkpoints(sink));
         // No barrier can interrupt a mini-batch. Unaligned checkpoints are meant for consumers that slow down abruptly, as a function
         // can do too. Their mini-batches therefore only restore the size that debloating has taken from an ordinary batch.
         let is_small = !head.spec.user_functions().is_empty() || graph.options.unaligned_after_ms().is_some();
         let mut rows_max = if is_small { BatchLimits::default().rows } else { ROWS_MAX };
-        let has_ttl = graph.options.state_ttl_ms(head.uid.as_deref().unwrap_or_default()).is_some();
+        let uid = head.uid.as_deref().unwrap_or_default();
+        let has_ttl = match head.spec {
+            OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid) != [None; 2],
+            _ => graph.options.state_ttl_ms(uid).is_some(),
+        };
         let mut fixed_rows = None;
         let wait = match graph.options.mini_batching() {
             _ if !merges_updates(graph, head) => Wait::Never,
@@ -113,7 +124,11 @@ impl MiniBatcher {
             MiniBatching::Automatic => Wait::Always(INVISIBLE_WAIT),
         };
         let mut batcher = Self::new(wait, fixed_rows, BatchSizer::for_mini_batches(debloat, rows_max), memory);
-        if graph.options.mini_batching() == MiniBatching::Automatic && wait != Wait::Never && !emits_lists(head) {
+        let is_automatic = graph.options.mini_batching() == MiniBatching::Automatic;
+        if is_automatic && !is_small && !has_ttl && (wait != Wait::Never || nets_changes(head)) {
+            batcher.backlogs = Some(UpstreamBacklogs::of(backlogs, graph, head.id));
+        }
+        if is_automatic && (wait != Wait::Never || batcher.backlogs.is_some()) && !emits_lists(head) {
             let is_join = |operator: &Operator| matches!(operator.spec, OperatorSpec::Join(_));
             batcher.trial = Some(MergeTrial::new(graph.downstream(head.id).into_iter().any(is_join), Instant::now()));
         }
@@ -124,6 +139,7 @@ impl MiniBatcher {
     fn new(wait: Wait, fixed_rows: Option<usize>, sizer: BatchSizer, memory: &Arc<MemoryBudget>) -> Self {
         Self {
             wait,
+            backlogs: None,
             fixed_rows,
             trial: None,
             was_large: false,
@@ -197,9 +213,10 @@ impl MiniBatcher {
             self.flush(queue);
         }
         let is_suspended = self.trial.as_ref().is_some_and(MergeTrial::lets_rows_pass);
-        if (self.wait == Wait::Never || is_suspended) && reloads.is_none() && self.open.is_empty() {
+        let may_pass = is_suspended || (self.wait == Wait::Never && self.backlog_wait(now).is_zero());
+        if may_pass && reloads.is_none() && self.open.is_empty() {
             self.cost = Duration::ZERO;
-            self.last.take_if(|_| is_suspended);
+            self.last.take_if(|_| is_suspended || self.backlogs.is_some());
             return queue.push_back(Work::Rows { input, batch, passed });
         }
         if let Some((rows, bytes)) = self.last.take() {
@@ -235,7 +252,7 @@ impl MiniBatcher {
         let is_memory_low = self.memory.used() > self.memory.limit() - self.memory.limit() / MEMORY_PARTS;
         if deadline <= now || is_memory_low {
             self.flush(queue);
-        } else if is_full && self.open.len() == 1 {
+        } else if is_full && (self.open.len() == 1 || reloads.is_none()) {
             self.postpone_or_flush(reloads, queue);
         } else if is_full {
             // The rows of the slower input keep waiting, because they load the keys that the faster one has filled.
@@ -244,7 +261,7 @@ impl MiniBatcher {
         }
     }
 
-    /// Continues the only open batch, which is full, on disk if that is worth its cost.
+    /// Ends a full mini-batch, or continues it on disk if it has one input and that is worth its cost.
     fn postpone_or_flush(&mut self, reloads: Option<Reloads>, queue: &mut VecDeque<Work>) {
         let (Some(postponement), Some(reloads), [open]) = (&mut self.postponement, reloads, &mut *self.open) else {
             return self.flush(queue);
@@ -262,12 +279,20 @@ impl MiniBatcher {
     fn next_deadline(&self, is_reloading: bool, now: Instant) -> Instant {
         let wait_max = if is_reloading { RELOAD_WAIT_MAX } else { VISIBLE_WAIT_MAX };
         let after_work = self.worked_until + self.cost.min(wait_max);
-        match self.wait {
+        let deadline = match self.wait {
             Wait::Always(wait) if is_reloading => now.checked_add(wait).unwrap_or(now).max(after_work),
             Wait::Always(wait) => now.checked_add(wait).unwrap_or(now),
             Wait::Never | Wait::AfterWork if self.cost < COST_MIN => now,
             Wait::Never | Wait::AfterWork => after_work,
-        }
+        };
+        deadline.max(now + self.backlog_wait(now))
+    }
+
+    /// Returns how long rows may wait because a source is behind. A short burst of input causes only a short wait.
+    fn backlog_wait(&self, now: Instant) -> Duration {
+        let since = self.backlogs.as_ref().and_then(UpstreamBacklogs::since);
+        let wait = since.map(|since| now.saturating_duration_since(since).min(INVISIBLE_WAIT));
+        wait.filter(|wait| *wait >= BACKLOG_MIN).unwrap_or_default()
     }
 
     /// Appends the collected work to `queue`.
@@ -317,7 +342,12 @@ fn stages(graph: &JobGraph, head: &Operator) -> u32 {
     later.filter_map(|operator| depths.get(&operator.id).copied()).fold(1, u32::max)
 }
 
-/// Returns whether an operator emits fewer changes for a larger batch.
+/// Returns whether an operator is a join that skips the rows which their own batch retracts.
+fn nets_changes(operator: &Operator) -> bool {
+    matches!(&operator.spec, OperatorSpec::Join(join) if join.bounds.is_none() && join.inputs.iter().any(|it| it.retracting))
+}
+
+/// Returns whether an operator emits the net change of each key for a batch.
 fn merges_updates(graph: &JobGraph, operator: &Operator) -> bool {
     let has_updates = || !graph.changelog(operator.id).is_inserts();
     match &operator.spec {
@@ -331,9 +361,11 @@ fn merges_updates(graph: &JobGraph, operator: &Operator) -> bool {
 #[cfg(test)]
 mod tests {
     use weir_types::graph::{Exchange, GroupAggregateSpec};
+    use weir_types::ids::SubtaskIndex;
 
     use super::*;
     use crate::fixtures::{batch, edge, graph, sink, source};
+    use crate::runtime::backlogs::BacklogReporter;
     use crate::testing::TestConnectors;
 
     const MILLISECOND: Duration = Duration::from_millis(1);
@@ -409,7 +441,35 @@ mod tests {
 
     fn batcher_of(graph: &JobGraph, operator: usize) -> MiniBatcher {
         let memory = MemoryBudget::new(1 << 30);
-        MiniBatcher::of(graph, &graph.operators[operator], &TestConnectors::default(), DebloatTarget::OFF, &memory)
+        let head = &graph.operators[operator];
+        MiniBatcher::of(graph, head, &TestConnectors::default(), DebloatTarget::OFF, &memory, &Arc::default())
+    }
+
+    #[test]
+    fn rows_wait_for_as_long_as_their_source_has_been_behind() {
+        let graph = aggregations(&[0]);
+        let backlogs = Arc::default();
+        let reporter = |operator: usize| BacklogReporter::new(&backlogs, graph.operators[operator].id, SubtaskIndex(0));
+        for wait in [Wait::AfterWork, Wait::Never] {
+            let mut subject = Subject::new(wait, None);
+            subject.batcher.backlogs = Some(UpstreamBacklogs::of(&backlogs, &graph, graph.operators[1].id));
+            let mut unrelated = reporter(1);
+            unrelated.report(true, subject.now);
+            subject.now += 100 * MILLISECOND;
+            let mut source = reporter(0);
+            source.report(true, subject.now);
+            subject.now += 10 * MILLISECOND;
+            assert_eq!(subject.push_row(0), ["1 rows"]);
+            for (elapsed, expected) in [(40, 50), (50, 100), (5000, 1000)] {
+                subject.now += elapsed * MILLISECOND;
+                source.report(true, subject.now);
+                assert!(subject.push_row(0).is_empty());
+                assert_eq!(subject.batcher.deadline(), Some(subject.now + expected * MILLISECOND));
+                assert_eq!(subject.push(Work::Idle), ["1 rows", "Idle"]);
+            }
+            source.report(false, subject.now);
+            assert_eq!(subject.push_row(0), ["1 rows"]);
+        }
     }
 
     #[test]

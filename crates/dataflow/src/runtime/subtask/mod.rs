@@ -56,6 +56,7 @@ use weir_types::{Error, Result};
 
 use crate::ConnectorFactory;
 use crate::runtime::admission::Obstacle;
+use crate::runtime::backlogs::{BacklogReporter, Backlogs};
 use crate::runtime::chain::OperatorChain;
 use crate::runtime::channel::{ChannelReceiver, ChannelSender};
 use crate::runtime::exchange::BatchLimits;
@@ -158,6 +159,8 @@ pub struct SubtaskContext<'a> {
     pub copies: Arc<LocalCopies>,
     /// Packs the small checkpoint files of the job's subtasks on this TaskManager.
     pub packer: Arc<Packer>,
+    /// The backlogs of the job's sources on this TaskManager.
+    pub backlogs: Arc<Backlogs>,
     /// Its counters.
     pub metrics: Arc<SubtaskMetrics>,
     /// The TaskManager's memory budget.
@@ -181,6 +184,8 @@ pub struct Subtask {
     metrics: Arc<SubtaskMetrics>,
     /// Present if the subtask may delay the rows of its input gate.
     mini_batcher: Option<MiniBatcher>,
+    /// Present if the subtask reads a source.
+    backlog: Option<BacklogReporter>,
     work: VecDeque<Work>,
     triggers: VecDeque<Barrier>,
     /// The obstacle for which a barrier has waited last.

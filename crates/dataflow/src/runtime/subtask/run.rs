@@ -181,6 +181,7 @@ impl Subtask {
         {
             // Publish the metrics now, because the wait may be long.
             reader.report(&self.metrics);
+            self.backlog.iter_mut().for_each(|backlog| backlog.report(reader.is_behind(), Instant::now()));
         }
         let timer = async {
             match deadline {

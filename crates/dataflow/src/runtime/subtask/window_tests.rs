@@ -314,6 +314,7 @@ async fn build_windows(deployment: &Deployment, files: &Handle, memory: &Arc<Mem
         grants: SnapshotGrants::unlimited(),
         copies: LocalCopies::none(),
         packer: Arc::default(),
+        backlogs: Arc::default(),
         metrics: Arc::default(),
         memory: Arc::clone(memory),
         debloat: DebloatTarget::OFF,
