@@ -232,6 +232,6 @@ mod tests {
     #[test]
     fn every_name_has_its_own_row() {
         assert!(SETTINGS.iter().enumerate().all(|(index, (name, ..))| *name as usize == index));
-        assert_eq!(SettingName::SchemaVersion as usize + 1, SETTINGS.len());
+        assert_eq!(SettingName::ParksChanges as usize + 1, SETTINGS.len());
     }
 }
