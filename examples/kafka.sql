@@ -1,6 +1,6 @@
 -- Counts clicks per page and minute in the Kafka topic clicks, and writes the results exactly once to the topic totals.
 --
--- To start a local broker (Java 17 is required), unpack a release from https://kafka.apache.org/downloads and run these
+-- To start a local broker (Java is required), unpack a release from https://kafka.apache.org/downloads and run these
 -- commands in its directory:
 --     bin/kafka-storage.sh format --standalone -t $(bin/kafka-storage.sh random-uuid) -c config/server.properties
 --     bin/kafka-server-start.sh -daemon config/server.properties

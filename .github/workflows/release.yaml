@@ -35,12 +35,19 @@ jobs:
             echo "::error::The tag is $GITHUB_REF_NAME, but Cargo.toml has the version $version."
             exit 1
           fi
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Install the tools
         run: |
           rustup toolchain install stable --profile minimal --component llvm-tools
           rustup default stable
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends rpm python3-venv openjdk-17-jdk-headless maven
+          sudo apt-get install --yes --no-install-recommends rpm maven
       - name: Build the packages
         run: cargo xtask dist
       - name: Test the package in a clean container

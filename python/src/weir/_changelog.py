@@ -1,7 +1,5 @@
 """Applies the changes of a query to its result."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from typing import TYPE_CHECKING

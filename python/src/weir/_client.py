@@ -434,7 +434,7 @@ class Client:
         offsets: Mapping[int, int] | None = None,
         limit: int | None = None,
         follow: bool = False,
-    ) -> Generator[Record, None, None]:
+    ) -> Generator[Record]:
         """Yields committed records, starting at the `offsets` of their partitions or at the oldest records."""
         start = ",".join(f"{number}={offset}" for number, offset in (offsets or {}).items())
         parameters = {"partition": partition, "from": start, "limit": limit, "follow": follow}

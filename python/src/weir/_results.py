@@ -1,7 +1,5 @@
 """Turns the events of a query into Arrow tables, data frames and changes."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import warnings

@@ -7,14 +7,12 @@ import ssl
 import time
 import uuid
 from collections.abc import Callable, Generator, Mapping, Sequence
-from typing import TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from ._errors import WeirError
 from ._models import JsonObject
 
-T = TypeVar("T")
-Events = Generator[JsonObject, None, None]
+Events = Generator[JsonObject]
 
 _CONNECT_TIMEOUT_SECONDS = 10
 _PAUSE_SECONDS_MAX = 2.0
@@ -41,7 +39,7 @@ class Transport:
         self._retry_for = retry_for
         self._current = 0
 
-    def send(
+    def send[T](
         self,
         read: Callable[[http.client.HTTPResponse], T],
         method: str,

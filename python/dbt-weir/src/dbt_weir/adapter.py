@@ -5,7 +5,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from dbt.adapters.base import AdapterConfig, ConstraintSupport, available
 from dbt.adapters.contracts.relation import Policy
@@ -23,7 +23,6 @@ from .models import DEFAULT_GROUP, Model, Outcome
 if TYPE_CHECKING:
     import agate
 
-_Method = TypeVar("_Method", bound=Callable[..., object])
 _INT_LIMIT = 2**31
 _CATALOG_COLUMNS = [
     "table_database",
@@ -39,7 +38,7 @@ _CATALOG_COLUMNS = [
 ]
 
 
-def _for_macros(method: _Method) -> _Method:
+def _for_macros[Method: Callable[..., object]](method: Method) -> Method:
     """Lets macros call a method. It returns nothing while dbt parses the project."""
     available.parse_none(method)
     return method
@@ -119,7 +118,7 @@ class WeirAdapter(PostgresAdapter):  # type: ignore[misc, unused-ignore]
         return (Outcome.PLANNED if plans_only else sink.deploy()).value
 
     @_for_macros
-    def deploy_seed(self, relation: Any, node: Any, table: "agate.Table", is_full_refresh: bool) -> str:
+    def deploy_seed(self, relation: Any, node: Any, table: agate.Table, is_full_refresh: bool) -> str:
         """Makes a writable table match its seed, and returns the outcome."""
         model = self._model(relation, node, is_full_refresh)
         config = node["config"]
@@ -175,7 +174,7 @@ class WeirAdapter(PostgresAdapter):  # type: ignore[misc, unused-ignore]
         return self._columns(zip((column.name for column in cursor.description), types, strict=True))
 
     @_for_macros
-    def describe_relations(self, relations: Iterable[Any]) -> "agate.Table":
+    def describe_relations(self, relations: Iterable[Any]) -> agate.Table:
         """Returns the rows of `dbt docs generate`. A relation without an identifier stands for its whole schema."""
         from dbt_common.clients.agate_helper import table_from_rows
 
@@ -195,14 +194,14 @@ class WeirAdapter(PostgresAdapter):  # type: ignore[misc, unused-ignore]
         return table_from_rows(rows, _CATALOG_COLUMNS, set(_CATALOG_COLUMNS) - {"column_index"})
 
     @classmethod
-    def convert_number_type(cls, agate_table: "agate.Table", col_idx: int) -> str:
+    def convert_number_type(cls, agate_table: agate.Table, col_idx: int) -> str:
         """Returns the type of a seed's numeric column."""
         if super().convert_number_type(agate_table, col_idx) != "integer":
             return "float8"
         return cls.convert_integer_type(agate_table, col_idx)
 
     @classmethod
-    def convert_integer_type(cls, agate_table: "agate.Table", col_idx: int) -> str:
+    def convert_integer_type(cls, agate_table: agate.Table, col_idx: int) -> str:
         """Returns the type of a seed's column of whole numbers."""
         values = agate_table.columns[col_idx].values_without_nulls()
         return "integer" if all(-_INT_LIMIT <= value < _INT_LIMIT for value in values) else "bigint"

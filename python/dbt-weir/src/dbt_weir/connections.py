@@ -65,7 +65,7 @@ class Rejection(DbtDatabaseError):  # type: ignore[misc, unused-ignore]
         """Whether other objects have prevented a DROP."""
         return "because other objects depend on it" in self.msg
 
-    def with_remedy(self, remedy: str) -> "Rejection":
+    def with_remedy(self, remedy: str) -> Rejection:
         """Returns the error with advice for dbt's users."""
         return Rejection(f"{self.msg}\n{remedy}", self.sqlstate)
 
