@@ -41,7 +41,14 @@ pub(crate) fn next_after(schedule: &Schedule, since: Millis) -> Result<Millis> {
 }
 
 fn parse(expression: &str) -> std::result::Result<Cron, croner::errors::CronError> {
-    CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed).build().parse(expression)
+    // Stored schedules may have empty list entries, which the parser rejects.
+    let without_empty_entries =
+        |field: &str| Vec::from_iter(field.split(',').filter(|entry| !entry.is_empty())).join(",");
+    let fields: Vec<String> = expression.split_whitespace().map(without_empty_entries).collect();
+    if fields.iter().any(String::is_empty) {
+        return Err(croner::errors::CronError::EmptyPattern);
+    }
+    CronParser::builder().seconds(Seconds::Optional).year(Year::Disallowed).build().parse(&fields.join(" "))
 }
 
 #[cfg(test)]
@@ -62,12 +69,13 @@ mod tests {
         assert_eq!(next("0 3 * * *", "2026-01-31T03:00:00Z"), at("2026-02-01T03:00:00Z"));
         assert_eq!(next("*/10 * * * * *", "2026-01-31T23:59:51Z"), at("2026-02-01T00:00:00Z"));
         assert_eq!(next("30 1 29 2 *", "2026-01-01T00:00:00Z"), at("2028-02-29T01:30:00Z"));
+        assert_eq!(next("0 3,,5, * * *", "2026-01-31T04:00:00Z"), at("2026-01-31T05:00:00Z"));
         assert_eq!(next_after(&Schedule::EveryMs(5_000), Millis(7)).unwrap(), Millis(5_007));
     }
 
     #[test]
     fn invalid_or_never_matching_cron_expressions_are_rejected() {
-        for expression in ["", "* * * *", "61 * * * *", "0 3 31 2 *", "nightly", "* * * * * * 2030"] {
+        for expression in ["", "* * * *", "61 * * * *", "0 3 31 2 *", "nightly", "0 , 3 * * *", "* * * * * * 2030"] {
             let error = check(&Schedule::Cron(expression.to_owned()), at("2026-01-01T00:00:00Z")).unwrap_err();
             assert_eq!(error.code, weir_types::Code::InvalidArgument, "{expression:?}");
         }

@@ -150,7 +150,7 @@ impl<'a> Cursor<'a> {
     /// unterminated.
     #[inline(always)]
     pub fn plain_string_length(self) -> Option<usize> {
-        let end = scan::find(self.text.as_bytes(), self.at + 1, [b'"', b'\\'])?;
+        let end = scan::find(self.text.as_bytes(), self.at + 1, *b"\"\\")?;
         (self.text.as_bytes()[end] == b'"').then_some(end - self.at - 1)
     }
 
@@ -322,7 +322,7 @@ impl<'a> Cursor<'a> {
     /// Returns the offset of the next quote or backslash.
     #[inline(always)]
     fn special(text: &str, start: usize) -> Result<usize, DecodeError> {
-        scan::find(text.as_bytes(), start, [b'"', b'\\']).ok_or_else(unterminated)
+        scan::find(text.as_bytes(), start, *b"\"\\").ok_or_else(unterminated)
     }
 
     /// Decodes the escape sequence after a backslash.

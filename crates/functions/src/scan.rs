@@ -63,8 +63,8 @@ pub fn find<const N: usize>(text: &[u8], from: usize, wanted: [u8; N]) -> Option
 pub fn skip_escaped_quotes(text: &[u8], from: usize, mut escapes: impl FnMut(usize, u64)) -> Option<usize> {
     let mut at = from;
     while at < text.len() {
-        let quotes = window(text, at, [b'"']);
-        let backslashes = window(text, at, [b'\\']);
+        let quotes = window(text, at, *b"\"");
+        let backslashes = window(text, at, *b"\\");
         let escaped_quotes = backslashes & quotes >> 1;
         let stops = backslashes & !escaped_quotes | quotes & !(backslashes << 1);
         // A backslash in the last place is examined again with its successor.
@@ -160,7 +160,7 @@ mod tests {
         #[test]
         fn the_first_wanted_byte_is_found(text in "[a-zé]{0,100}[ -~é]{0,100}", from in 0_usize..210) {
             let plain = text.bytes().enumerate().skip(from).find(|(_, byte)| matches!(byte, b'"' | b'\\' | b'0'));
-            prop_assert_eq!(find(text.as_bytes(), from, [b'"', b'\\', b'0']), plain.map(|(place, _)| place));
+            prop_assert_eq!(find(text.as_bytes(), from, *b"\"\\0"), plain.map(|(place, _)| place));
         }
 
         #[test]

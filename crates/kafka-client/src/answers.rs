@@ -70,8 +70,8 @@ pub(crate) struct TopicMetadata {
 
 fn topic_id(fields: &mut Fields) -> Read<Option<TopicId>> {
     let mut bytes = [0; 16];
-    for half in bytes.chunks_exact_mut(8) {
-        half.copy_from_slice(&fields.i64()?.to_be_bytes());
+    for half in bytes.as_chunks_mut().0 {
+        *half = fields.i64()?.to_be_bytes();
     }
     Ok(TopicId::new(bytes))
 }

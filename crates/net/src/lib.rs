@@ -35,3 +35,4 @@ pub use listener::Listener;
 pub use name::{NodeName, Whom};
 pub use peer::Peer;
 pub use security::{Secured, Security};
+pub use tls::crypto_provider;

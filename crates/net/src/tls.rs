@@ -185,11 +185,17 @@ impl Files {
     }
 }
 
-/// Returns the crypto provider. It prefers AES-128, which has the lowest per-byte cost for data exchanges.
+/// Returns the crypto provider for connections within a cluster. It prefers AES-128, which has the lowest per-byte cost for data exchanges.
 fn provider() -> Arc<CryptoProvider> {
     use ring::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256};
     let cipher_suites = vec![TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256];
-    Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() })
+    Arc::new(CryptoProvider { cipher_suites, ..crypto_provider() })
+}
+
+/// Returns the algorithms for TLS connections to other systems.
+#[expect(deprecated, reason = "the providers with a post-quantum key exchange need a second cryptography library")]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 /// Reads the certificates in a PEM file, which must contain at least one.

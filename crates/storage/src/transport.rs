@@ -51,7 +51,7 @@ impl Transport {
                     .with_hint("object_storage.ca_file must name a PEM file."));
             }
         }
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let tls = ClientConfig::builder_with_provider(Arc::new(weir_net::crypto_provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| Error::internal("could not set up TLS").with_detail(error.to_string()))?
             .with_root_certificates(roots)

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::version::{TLS12, TLS13};
 use weir_types::{Error, Result};
 
@@ -72,6 +72,11 @@ pub enum Store {
     },
 }
 
+#[expect(deprecated, reason = "the providers with a post-quantum key exchange need a second cryptography library")]
+fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// A string that `Debug` does not show.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Secret(pub String);
@@ -102,7 +107,7 @@ impl TlsOptions {
     /// `INVALID_ARGUMENT` for a missing or damaged store or a wrong password, or `UNSUPPORTED` for an unsupported
     /// algorithm.
     pub fn client_config(&self) -> Result<ClientConfig> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let algorithms = provider.signature_verification_algorithms;
         let verifier: Arc<dyn ServerCertVerifier> = if self.accepts_any_certificate {
             // A damaged trust store is reported although it is not used.

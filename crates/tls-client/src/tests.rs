@@ -49,7 +49,7 @@ fn handshake_with_key(
     key: &PrivateKeyDer<'_>,
 ) -> Result<(), String> {
     let identity = CertifiedKey::new(certificates(&format!("server-{name}.pem")), any_supported_type(key).unwrap());
-    let server = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let server = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
@@ -116,7 +116,7 @@ fn webpki_alone_rejects_certificates_that_java_accepts() {
     let verify = |name: &str| {
         let chain = certificates(&format!("server-{name}.pem"));
         let server = webpki::EndEntityCert::try_from(&chain[0])?;
-        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = crypto_provider().signature_verification_algorithms.all;
         let usage = webpki::KeyUsage::server_auth();
         server.verify_for_usage(algorithms, &roots.roots, &chain[1..], UnixTime::now(), usage, None, None)?;
         server.verify_is_valid_for_subject_name(&"localhost".try_into().unwrap())
@@ -143,7 +143,7 @@ fn webpki_alone_rejects_certificates_that_java_accepts() {
 #[test]
 fn a_chain_with_any_flipped_bit_is_rejected() {
     let options = TlsOptions { accepts_any_host: true, ..trusting("trust.pem", None) };
-    let verifier = ServerVerifier::new(&options, ring::default_provider().signature_verification_algorithms).unwrap();
+    let verifier = ServerVerifier::new(&options, crypto_provider().signature_verification_algorithms).unwrap();
     let is_valid = |chain: &[CertificateDer<'_>]| {
         verifier
             .verify_server_cert(&chain[0], &chain[1..], &"localhost".try_into().unwrap(), &[], UnixTime::now())

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use testcontainers::bollard::query_parameters::InspectImageOptions;
 use testcontainers::runners::AsyncBuilder;
 use testcontainers::{GenericBuildableImage, GenericImage};
 
@@ -46,7 +47,7 @@ pub(super) async fn build() -> GenericImage {
     let lock = File::open(deploy_file("Dockerfile")).expect("the source tree");
     let _lock = tokio::task::spawn_blocking(|| lock.lock().map(|()| lock)).await.expect("a thread").expect("a lock");
     let docker = testcontainers::core::client::docker_client_instance().await.expect("Docker");
-    if docker.inspect_image(&format!("{NAME}:{tag}")).await.is_ok() {
+    if docker.inspect_image(&format!("{NAME}:{tag}"), None::<InspectImageOptions>).await.is_ok() {
         return GenericImage::new(NAME, &tag);
     }
     // The directory of the binaries may not be writable.

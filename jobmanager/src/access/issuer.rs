@@ -67,7 +67,7 @@ pub(crate) fn safe_url(url: &str) -> Result<HttpUrl> {
 fn client() -> Result<HttpClient> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let tls = ClientConfig::builder_with_provider(Arc::new(weir_net::crypto_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::internal("could not set up TLS").with_detail(error.to_string()))?;
     let tls = tls.with_root_certificates(roots).with_no_client_auth();

@@ -176,7 +176,7 @@ impl Connection {
                 lane.accepts_flat_batches.store(frame.accepts_flat_batches, Ordering::Relaxed);
                 let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
                 let add = |credits: i64| Some(credits.saturating_add(bytes));
-                let before = lane.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+                let before = lane.credits.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
                 if before.is_ok_and(|credits| credits > 0) {
                     // The channel's task is not waiting for credits.
                     return Ok(());

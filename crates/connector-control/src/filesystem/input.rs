@@ -239,7 +239,7 @@ impl Read for Utf16 {
             if self.bytes.is_empty() {
                 return Ok(0);
             }
-            let mut units: Vec<u16> = self.bytes.chunks_exact(2).map(|pair| (self.unit)([pair[0], pair[1]])).collect();
+            let mut units: Vec<u16> = self.bytes.as_chunks().0.iter().map(|pair| (self.unit)(*pair)).collect();
             let mut rest = self.bytes.len() % 2;
             // Hold back a trailing high surrogate until its low surrogate arrives, except at the end of the input.
             if added > 0 && units.last().is_some_and(|unit| (0xd800..0xdc00).contains(unit)) {

@@ -44,7 +44,7 @@ fn parse_one(option: &str, address: &str) -> Result<Address> {
         .map_err(|error: Error| invalid("that is not a valid URL").with_detail(error.message))?;
     let login = login.map(|login| {
         let (name, password) = login.split_once(':').unwrap_or((login, ""));
-        percent_decode_str(name).chain([b':']).chain(percent_decode_str(password)).collect()
+        percent_decode_str(name).chain(*b":").chain(percent_decode_str(password)).collect()
     });
     Ok(Address { url, login })
 }

@@ -233,7 +233,7 @@ pub fn split_name(topic: &str, partition: i32) -> String {
 pub fn parse_split(split: &str) -> Result<(&str, i32)> {
     let parse = || {
         let (topic, partition) = split.rsplit_once('-')?;
-        Some((topic, partition.parse::<i32>().ok().filter(|partition| *partition >= 0)?)).filter(|_| is_topic(topic))
+        is_topic(topic).then_some((topic, partition.parse::<i32>().ok().filter(|partition| *partition >= 0)?))
     };
     parse().ok_or_else(|| Error::invalid(format!("{split:?} is not a partition of a Kafka topic")))
 }

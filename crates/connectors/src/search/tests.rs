@@ -23,7 +23,7 @@ type Response = (u16, &'static [u16]);
 
 fn respond(socket: TcpStream, (status, items): Response, requests: &mpsc::Sender<String>) -> io::Result<()> {
     let certificate = CertificateDer::from_pem_slice(SERVER.as_bytes()).unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(weir_net::crypto_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

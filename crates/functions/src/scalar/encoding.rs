@@ -133,7 +133,7 @@ fn unhex(text: &str, out: &mut Vec<u8>) -> Option<()> {
     };
     // Letters have bit 6 set, and the low bits of `a` and `A` are 1.
     let value = |digit: u8| (digit & 0xf) + 9 * (digit >> 6);
-    out.extend(digits.chunks_exact(2).map(|pair| value(pair[0]) << 4 | value(pair[1])));
+    out.extend(digits.as_chunks().0.iter().map(|&[high, low]| value(high) << 4 | value(low)));
     Some(())
 }
 
@@ -258,11 +258,8 @@ fn decode_into(bytes: &[u8], charset: Charset, out: &mut String) {
                 [0xff, 0xfe, rest @ ..] if marked => (false, rest),
                 _ => (big_endian, bytes),
             };
-            let unit = |pair: &[u8]| match big_endian {
-                true => u16::from_be_bytes([pair[0], pair[1]]),
-                false => u16::from_le_bytes([pair[0], pair[1]]),
-            };
-            let units = bytes.chunks_exact(2).map(unit);
+            let unit = if big_endian { u16::from_be_bytes } else { u16::from_le_bytes };
+            let units = bytes.as_chunks().0.iter().copied().map(unit);
             out.extend(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)));
             if !bytes.len().is_multiple_of(2) {
                 out.push(char::REPLACEMENT_CHARACTER);

@@ -201,7 +201,7 @@ fn map(arguments: &Arguments<'_>) -> Result<ColumnarValue> {
         Ok(arrow::compute::take(&argument.array, &places, None)?)
     };
     let columns = columns.iter().map(full).collect::<Result<Vec<_>>>()?;
-    let (keys, values): (Vec<_>, Vec<_>) = columns.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).unzip();
+    let (keys, values): (Vec<_>, Vec<_>) = columns.as_chunks().0.iter().map(|[key, value]| (key, value)).unzip();
     let Some(first) = keys.first() else { return exec_err!("cannot determine the type of an empty map") };
     let converter = converter(first.data_type())?;
     let encoded =

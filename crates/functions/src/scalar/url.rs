@@ -66,7 +66,7 @@ impl<'a> Url<'a> {
         let Some(rest) = rest.strip_prefix("//") else {
             return Some(Self { protocol, authority: None, user: None, host: "", file: rest, reference });
         };
-        let (authority, file) = rest.split_at(scan::find(rest.as_bytes(), 0, [b'/', b'?']).unwrap_or(rest.len()));
+        let (authority, file) = rest.split_at(scan::find(rest.as_bytes(), 0, *b"/?").unwrap_or(rest.len()));
         let (user, host) = user_and_host(authority)?;
         Some(Self { protocol, authority: Some(authority), user, host, file, reference })
     }
@@ -92,7 +92,7 @@ impl<'a> Url<'a> {
 
 /// Returns the user information and the host of an authority, or `None` if it is malformed.
 fn user_and_host(authority: &str) -> Option<(Option<&str>, &str)> {
-    if scan::find(authority.as_bytes(), 0, [b'@', b':']).is_none() && !authority.starts_with('[') {
+    if scan::find(authority.as_bytes(), 0, *b"@:").is_none() && !authority.starts_with('[') {
         return Some((None, authority));
     }
     let (user, server) = match authority.split_once('@') {

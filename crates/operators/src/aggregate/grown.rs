@@ -76,7 +76,7 @@ impl Returned {
             appended(earlier, [&missed, &added])
         });
         let grown = caught_up.map_or_else(|| concat(&[self.values.as_ref(), added.as_ref()]), Ok).map_err(failed)?;
-        self.earlier = Some(std::mem::replace(&mut self.values, grown)).filter(|_| can_grow);
+        self.earlier = can_grow.then_some(std::mem::replace(&mut self.values, grown));
         self.numbers.extend(numbers);
         Ok(())
     }

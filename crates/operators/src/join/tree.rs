@@ -116,7 +116,7 @@ impl Tree {
             starts = Span { from: starts.from.max(ends.from), to: starts.to.min(ends.to) };
         }
         if starts.from < starts.to && ends.from < ends.to {
-            self.search_below(self.root, &starts, Some(&ends).filter(|_| !self.ends.is_empty()), limit, slots);
+            self.search_below(self.root, &starts, (!self.ends.is_empty()).then_some(&ends), limit, slots);
         }
     }
 

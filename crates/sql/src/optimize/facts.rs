@@ -116,7 +116,7 @@ impl<'a> Facts<'a> {
             Kind::Scan(table) => {
                 let rows = table.kind().rows_max(&table.connector);
                 let key = table.primary_key.iter().copied().filter(|_| rows != Some(1)).collect();
-                let keys = Vec::from_iter(Some(key).filter(|_| rows == Some(1) || !table.primary_key.is_empty()));
+                let keys = Vec::from_iter((rows == Some(1) || !table.primary_key.is_empty()).then_some(key));
                 // A measured size may change, so it implies no unique key.
                 let rows = rows.or_else(|| self.size(&table.name, &table.connector));
                 let rows = rows.map(|rows| rows as f64);

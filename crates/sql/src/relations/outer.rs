@@ -31,7 +31,7 @@ impl OuterRow {
     fn found(self, expr: &Expr) -> Option<(usize, &Field)> {
         let Expr::OuterReferenceColumn(field, name) = expr else { return None };
         let (row, index) = name.name.strip_prefix('^')?.split_once('.')?;
-        Some((index.parse().ok()?, field.as_ref())).filter(|_| row.parse() == Ok(self.0))
+        (row.parse() == Ok(self.0)).then_some((index.parse().ok()?, field.as_ref()))
     }
 
     /// Returns whether `expr` contains a reference to this row.

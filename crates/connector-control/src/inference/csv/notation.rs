@@ -158,7 +158,7 @@ impl Notation {
     /// Returns a warning if the STRING column `name` seems to have numbers.
     pub(super) fn warning(&self, name: &str) -> Option<String> {
         let value = match &self.other_string {
-            Some(other) => Some(other).filter(|_| self.surplus_numbers > 0),
+            Some(other) => (self.surplus_numbers > 0).then_some(other),
             None => self.formatted_number.as_ref(),
         };
         let value = value.filter(|_| !self.has_codes && self.has_non_address)?;

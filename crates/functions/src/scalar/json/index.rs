@@ -180,7 +180,7 @@ impl Parser<'_> {
     #[inline(always)]
     fn name(&mut self) -> Option<[u32; 2]> {
         let start = self.skip(b'"').then_some(self.at)?;
-        let end = scan::find(self.text, start, [b'"', b'\\'])?;
+        let end = scan::find(self.text, start, *b"\"\\")?;
         self.at = end + 1;
         (self.text[end] == b'"' && self.skip(b':')).then_some([start as u32, end as u32])
     }
@@ -189,7 +189,7 @@ impl Parser<'_> {
     fn string(&mut self) -> Option<()> {
         self.at += 1;
         loop {
-            let special = scan::find(self.text, self.at, [b'"', b'\\'])?;
+            let special = scan::find(self.text, self.at, *b"\"\\")?;
             self.at = match &self.text[special..] {
                 [b'"', ..] => {
                     self.at = special + 1;

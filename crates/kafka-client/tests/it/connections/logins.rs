@@ -16,7 +16,7 @@ async fn token_endpoint(test: &str) -> String {
     // Tokens are cached by URL for the whole process, and another test may get the same port later.
     let url = format!("http://{}/{test}", listener.local_addr().unwrap());
     tokio::spawn(async move {
-        for number in 1_u32.. {
+        for number in 1_u32..=u32::MAX {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = Vec::new();
             while !request.ends_with(b"grant_type=client_credentials") {

@@ -183,7 +183,7 @@ fn follow_growing_key(
         let start = rows.last().map_or(0, |last| last.time) - number % 3 * distance as i64;
         let row = |index: i64| {
             let id = number * 1000 + index;
-            Row { id, price: Some(id % 7 + id / 3000).filter(|_| id % 5 > 0), ..at(start.max(0) + index / 2) }
+            Row { id, price: (id % 5 > 0).then_some(id % 7 + id / 3000), ..at(start.max(0) + index / 2) }
         };
         let added: Vec<Row> = (0..added as i64).map(row).collect();
         let changes = removed.map(|row| (RowOp::Delete, row)).into_iter();

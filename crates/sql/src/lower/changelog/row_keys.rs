@@ -81,7 +81,7 @@ impl<'a> RowKeys<'a> {
                     self.entering(node, number)?.into_iter().map(place).collect()
                 };
                 let own = (0..2).filter(|number| self.identifies_results(node, join, *number)).find_map(moved);
-                own.or_else(|| Some([moved(0)?, moved(1)?].concat()).filter(|_| join.kind == JoinKind::Inner))
+                own.or_else(|| (join.kind == JoinKind::Inner).then_some([moved(0)?, moved(1)?].concat()))
             }
             _ => None,
         }

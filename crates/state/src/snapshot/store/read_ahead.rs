@@ -59,7 +59,7 @@ impl ReadAhead {
         }
         let charge = (range.end - range.start).max(CHARGE_MIN);
         let add = |charged: u64| charged.checked_add(charge).filter(|total| *total <= BYTES_MAX);
-        if CHARGED.fetch_update(Relaxed, Relaxed, add).is_err() {
+        if CHARGED.try_update(Relaxed, Relaxed, add).is_err() {
             return;
         }
         let fetch = Arc::new(Fetch {
