@@ -26,6 +26,7 @@ const SOURCES: &[(&str, &str)] = &[
     ("EvalCall.java", include_str!("../java/weir/worker/EvalCall.java")),
     ("FunctionLoader.java", include_str!("../java/weir/worker/FunctionLoader.java")),
     ("Invoker.java", include_str!("../java/weir/worker/Invoker.java")),
+    ("JarLoader.java", include_str!("../java/weir/worker/JarLoader.java")),
     ("KnownEntries.java", include_str!("../java/weir/worker/KnownEntries.java")),
     ("Literals.java", include_str!("../java/weir/worker/Literals.java")),
     ("Main.java", include_str!("../java/weir/worker/Main.java")),

@@ -26,7 +26,6 @@ import org.apache.flink.table.types.DataType;
 import org.apache.flink.table.types.inference.CallContext;
 import org.apache.flink.table.types.inference.TypeInference;
 import org.apache.flink.table.types.inference.TypeInferenceUtil;
-import org.apache.flink.util.ChildFirstClassLoader;
 
 /** Loads functions from a list of jars, and infers their signatures with Flink's rules. */
 final class FunctionLoader {
@@ -39,8 +38,7 @@ final class FunctionLoader {
             urls[index] = Path.of(jars.get(index).asText()).toUri().toURL();
         }
         Configuration defaults = new Configuration();
-        String[] parentFirst = CoreOptions.getParentFirstLoaderPatterns(defaults);
-        classLoader = new ChildFirstClassLoader(urls, getClass().getClassLoader(), parentFirst, error -> {});
+        classLoader = new JarLoader(urls, List.of(CoreOptions.getParentFirstLoaderPatterns(defaults)));
         Thread.currentThread().setContextClassLoader(classLoader);
         // The public way to this factory is a table environment, which would load Flink's planner.
         Constructor<?> factory = Class.forName(DataTypeFactory.class.getName() + "Impl").getDeclaredConstructors()[0];
