@@ -151,7 +151,9 @@ mod tests {
         let mut packed = Vec::new();
         compression.pack(&inner.concat(), &mut packed).unwrap();
         if magic == 0 && compression == Compression::Lz4 {
-            packed[6] ^= 0xff;
+            // Producers of this format wrote a descriptor without the content size, and with a wrong checksum.
+            assert_eq!(packed[4..6], [0x68, 0x40]);
+            packed.splice(4..15, [0x60, 0x40, 0x1a]);
         }
         message(13, magic, attributes, 999, &packed)
     }
