@@ -6,7 +6,7 @@ use weir_integration_tests::snapshot_storage::{BucketKind, in_bucket};
 
 use crate::support::leftovers::leaves_nothing;
 use crate::support::usage::{logged, stable_usage};
-use crate::support::{append, covering, drain, runs_after, state_files, submit};
+use crate::support::{append, covering, drain, has_read, runs_after, state_files, submit};
 
 const READINGS: &str = "SET 'execution.checkpointing.interval' = '1 h';
     CREATE TABLE readings (reading BIGINT) WITH ('connector' = 'stream-store', 'stream' = 'test/in', 'format' = 'json');
@@ -32,6 +32,8 @@ async fn only_changes_are_written_after_kills(cluster: &mut Cluster, keys: u64) 
     );
     add(cluster, 1..2);
     let job = submit(cluster, &script, &["-p", "1"]);
+    // An earlier checkpoint would make the first file so small that a later one replaces it.
+    has_read(cluster, &job, keys + 1).await;
     let mut first = state_files(cluster, &covering(cluster, &job, keys as usize + 1).await);
     for attempt in 1..=2 {
         cluster.kill("tm-1");
