@@ -62,6 +62,8 @@ pub(super) struct Summary {
     /// The earliest time at which a spilled key may have a due timer.
     pub(super) due_ms: Option<i64>,
     pub(super) largest_key_bytes: u64,
+    /// Whether any key is so large that it is spilled by item.
+    pub(super) has_items: bool,
     /// Whether the operator has only a part of a large key.
     pub(super) is_loading_key: bool,
     /// Whether the operator has keys whose items stay on disk.
@@ -201,6 +203,7 @@ impl Disk {
                 + self.entries.index_bytes()) as u64,
             due_ms: self.tables.iter().filter_map(SpilledTables::next_due_ms).min(),
             largest_key_bytes: self.tables.iter().map(SpilledTables::largest_key_bytes).max().unwrap_or(0),
+            has_items: self.tables.iter().any(|tables| tables.item_runs() > 0),
             is_loading_key: self.tables.iter().any(SpilledTables::is_loading_key),
             has_partial_keys: self.item_stores().iter().any(|store| store.has_partial_keys()),
         };

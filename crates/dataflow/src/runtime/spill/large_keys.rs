@@ -17,8 +17,10 @@ use super::held_output::HeldOutput;
 use super::sorted_output::{NextRows, SortedOutput};
 use crate::runtime::exchange::BatchLimits;
 
-/// The mean size on disk from which the loaded keys count as large.
+/// The size on disk from which a key is large. Without such a key, few rows of a batch are expected to share theirs.
 const LARGE_KEY_BYTES: u64 = 4 << 10;
+/// The mean size on disk from which loading the keys costs far more than ordering their rows.
+const LOADED_KEY_BYTES_MIN: u64 = 256;
 /// Each batch can load all state, so its size must grow with the state. It may be half as large as the state in memory.
 const STATE_PARTS: u64 = 2;
 /// A batch exists twice while it is being ordered, and may use one part in this many of the TaskManager's memory.
@@ -143,8 +145,9 @@ impl Spilling {
 
     /// Returns the size in bytes that batches should have, if the operator reloads large keys.
     fn reload_batch_bytes(&self) -> Option<usize> {
-        let loads_large_keys = self.disk.summary.largest_key_bytes >= LARGE_KEY_BYTES
-            && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LARGE_KEY_BYTES);
+        let summary = &self.disk.summary;
+        let loads_large_keys = (summary.has_items || summary.largest_key_bytes >= LARGE_KEY_BYTES)
+            && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LOADED_KEY_BYTES_MIN);
         let has_large_keys = loads_large_keys || self.loads_eager_rows || self.disk.load_counts().row_bytes > 0;
         let has_benefit = self.reordering.is_allowed
             || self.operator.reports_origins()
