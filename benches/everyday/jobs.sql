@@ -113,7 +113,7 @@ FROM (SELECT customer_id, COUNT(*) AS orders, SUM(amount) AS spent FROM orders G
 JOIN customers c ON t.customer_id = c.customer_id;
 
 -- repeated-searches:
-SELECT p.event_id, s.event_id AS search FROM events p JOIN events s
+SELECT p.event_id, s.event_id AS search_id FROM events p JOIN events s
   ON p.country = s.country AND s.ts BETWEEN p.ts - INTERVAL '30' SECOND AND p.ts
   AND LOWER(p.url) > LOWER(s.url) AND p.amount > s.amount * 180
 WHERE p.kind = 'purchase' AND s.kind = 'search';
