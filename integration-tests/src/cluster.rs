@@ -533,13 +533,14 @@ fn tail(path: &Path) -> String {
 }
 
 /// Returns the path of a workspace binary: in `WEIR_BIN_DIR` if set, otherwise in the running program's profile
-/// directory. Tests are in `target/<profile>/deps`, and the benchmark harness is in `target/<profile>`.
+/// directory. Tests are in `target/<profile>/build/<package>/<hash>/out`, and the benchmark harness is in `target/<profile>`.
 pub fn binary_path(name: &str) -> PathBuf {
     if let Some(directory) = std::env::var_os("WEIR_BIN_DIR") {
         return Path::new(&directory).join(name);
     }
     let running = std::env::current_exe().expect("a path");
     let directory = running.parent().expect("target/<profile>");
-    let profile = if directory.ends_with("deps") { directory.parent().expect("target/<profile>") } else { directory };
+    let profile =
+        if directory.ends_with("out") { directory.ancestors().nth(4).expect("target/<profile>") } else { directory };
     profile.join(name)
 }
