@@ -158,14 +158,14 @@ impl StagedChanges<'_> {
         })
     }
 
-    /// Like [`StagedChanges::released_values`], for the deletes that a write follows directly, as in the change of a key.
+    /// Like [`StagedChanges::released_values`], for the deletes that may be a part of the change of a key. Any write can be
+    /// the other part, because the changes of different writers have no order.
     pub(super) fn values_of_changed_keys(&self, key: &ForeignKey) -> String {
-        format!(
-            "{} AND EXISTS (SELECT FROM {} AS weir_next WHERE weir_next.weir_writer = weir_changes.weir_writer \
-             AND weir_next.weir_row = weir_changes.weir_row + 1 AND weir_next.weir_state = 0)",
-            self.released_values(key, true, false),
-            self.staging()
-        )
+        let writes = format!(
+            "SELECT FROM (SELECT weir_state FROM {}) AS weir_any WHERE weir_any.weir_state = 0",
+            self.wanted_rows()
+        );
+        format!("{} AND EXISTS ({writes})", self.released_values(key, true, false))
     }
 
     /// Returns the condition that the changes delete a row of the target, or write its columns of `key`. It requires a key.

@@ -171,6 +171,31 @@ fn no_migration_or_reload_of_one_table_stops_the_others() {
 }
 
 #[test]
+fn a_key_that_passes_to_another_writer_deletes_no_row_of_the_target() {
+    let Some(site) = &Site::start(Product::Postgres) else { return };
+    let script = prepare(
+        site,
+        "CREATE TABLE #.tags (id INT PRIMARY KEY); CREATE TABLE #.notes (id INT PRIMARY KEY, tag INT REFERENCES #.tags);",
+        "INSERT INTO shop.tags VALUES (1)",
+    );
+    let job = &submit(&site.cluster, &script, &["-p", "2"]);
+    let all = &digests(&["tags"]);
+    await_equal(site, job, all);
+    site.server.sql(
+        "SET ROLE writer; CREATE TABLE copy.own (tag INT REFERENCES copy.tags ON UPDATE CASCADE ON DELETE CASCADE);
+         INSERT INTO copy.own VALUES (1)",
+    );
+    for old in 1..=4 {
+        let change = format!("UPDATE #.tags SET id = id + 1 WHERE id = {old}");
+        site.server.sql(&change.replace('#', "shop"));
+        await_parked_among(site, job, &["tags"], &["notes"]);
+        site.server.sql(&change.replace('#', "copy"));
+        await_equal(site, job, all);
+        assert_eq!(site.server.sql("TABLE copy.own"), [(old + 1).to_string()]);
+    }
+}
+
+#[test]
 fn enforced_foreign_keys_accept_ordinary_changes_and_park_only_the_rejected_tables() {
     let Some(site) = &Site::start(Product::Postgres) else { return };
     let script = prepare(site, SCHEMA, ROWS);
