@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use arrow::array::{RecordBatch, TimestampMillisecondArray, UInt32Array};
 use arrow::compute::take;
 use arrow_schema::{ArrowError, Schema, SchemaRef};
-use hashbrown::HashMap;
 use weir_state::keys::KeyValue;
 use weir_state::memory::Memory;
 use weir_state::rows::RowTable;
@@ -26,8 +25,7 @@ use super::portion::Portion;
 use super::ttl::FORGOTTEN_MAX;
 use crate::element::{Batch, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
-use crate::partial_keys::{PartialKeys, Requests};
-use crate::scan::KeyScans;
+use crate::paged_rows::PagedRows;
 use crate::select::take_rows;
 
 /// A scan for passed keys waits for one new row per this many keys, which bounds its cost per row.
@@ -277,40 +275,12 @@ impl Keyed for BoundedKeys {
         self.inner.numbered_tables()
     }
 
-    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        self.inner.partial_keys().filter(|inner| inner.can_remove_partial_keys())
-    }
-
-    fn key_scans(&mut self) -> Option<&mut dyn KeyScans> {
-        self.partial_keys()?;
-        self.inner.key_scans()
+    fn paged_rows(&mut self) -> Option<Box<dyn PagedRows + '_>> {
+        self.inner.paged_rows()
     }
 
     fn allows_unbounded_keys(&mut self) -> bool {
-        self.partial_keys().is_some() && self.inner.allows_unbounded_keys()
-    }
-
-    fn request_removals(&mut self, until_ms: i64, requests: &mut Requests<'_>) -> Result<()> {
-        let has_passed_keys = until_ms < Watermark::MAX.0 && until_ms.max(self.horizon.greatest_ms()) > -TIME_MAX_MS;
-        let Some(keys) = self.inner.removable_keys().filter(|_| has_passed_keys) else { return Ok(()) };
-        let least_open = self.keys_after([until_ms.max(self.horizon.greatest_ms()).min(TIME_MAX_MS)])?;
-        if !self.needs_scan && !self.is_later_bound(&least_open) {
-            return Ok(());
-        }
-        // Whether a hash has passed keys, and whether it has open ones.
-        let mut kinds: HashMap<u64, [bool; 2]> = HashMap::new();
-        for slot in keys.held().filter(|slot| requests.is_partial(keys.hash(*slot))) {
-            let is_open = !precedes(keys.key(self.key, slot), least_open.key_value(0));
-            kinds.entry(keys.hash(slot)).or_default()[usize::from(is_open)] = true;
-        }
-        for (hash, kinds) in kinds {
-            match kinds {
-                [true, false] => requests.discard_key(hash),
-                [true, true] => requests.whole_key(0, hash),
-                [false, _] => {}
-            }
-        }
-        Ok(())
+        self.paged_rows().is_some() && self.inner.allows_unbounded_keys()
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

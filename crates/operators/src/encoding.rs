@@ -51,6 +51,29 @@ pub(crate) fn read_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..length)
 }
 
+/// Appends bytes that compare as a string does, whatever follows them. Two zeros end the string, so a zero within it is escaped.
+#[inline]
+pub(crate) fn append_sortable_string(string: &[u8], into: &mut Vec<u8>) {
+    for part in string.split(|byte| *byte == 0) {
+        into.extend_from_slice(part);
+        into.extend([0, 1]);
+    }
+    into.pop();
+    into.push(0);
+}
+
+/// Returns the string that [`append_sortable_string`] has written at the start of `bytes`.
+pub(crate) fn read_sortable_string(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut string = Vec::new();
+    let mut bytes = bytes.iter().copied();
+    loop {
+        match bytes.next()? {
+            0 if bytes.next()? == 0 => return Some(string),
+            byte => string.push(byte),
+        }
+    }
+}
+
 impl Encoded for i256 {
     fn write(&self, into: &mut Vec<u8>) {
         into.extend(self.to_le_bytes());

@@ -23,6 +23,7 @@ pub mod local_aggregate;
 pub mod lookup;
 pub mod operator;
 pub mod over;
+pub mod paged_rows;
 pub mod partial_keys;
 pub mod pattern;
 pub mod portion;

@@ -20,10 +20,10 @@ use weir_types::load::ExpiryCounts;
 
 use crate::asynchronous::AsyncOperator;
 use crate::element::{Batch, Watermark};
-use crate::partial_keys::{PartialKeys, Requests};
+use crate::paged_rows::PagedRows;
+use crate::partial_keys::PartialKeys;
 use crate::portion::Portion;
 use crate::scan::KeyScans;
-pub use crate::sorted::PagedRows;
 
 /// Receives an operator's output and forwards it to the next operators of the chain and to the exchanges.
 pub trait Collector {
@@ -455,7 +455,7 @@ pub trait Keyed: Operator {
     }
 
     /// Returns the operator's rows if it loads those of large keys itself.
-    fn paged_rows(&mut self) -> Option<PagedRows<'_>> {
+    fn paged_rows(&mut self) -> Option<Box<dyn PagedRows + '_>> {
         None
     }
 
@@ -493,14 +493,6 @@ pub trait Keyed: Operator {
     /// # Errors
     /// Returns the same errors as [`Operator::expire_state`].
     fn remove_keys(&mut self, _slots: &[u32]) -> Result<()> {
-        Ok(())
-    }
-
-    /// Asks to discard the partial keys that the operator may remove without output once time has advanced to `until_ms`.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`Operator::advance`].
-    fn request_removals(&mut self, _until_ms: i64, _requests: &mut Requests<'_>) -> Result<()> {
         Ok(())
     }
 

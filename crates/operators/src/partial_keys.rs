@@ -93,11 +93,6 @@ pub trait PartialKeys {
     fn probing_keys(&mut self, _input: usize, _batch: &Batch) -> Result<HashSet<u64>> {
         Ok(HashSet::new())
     }
-
-    /// Returns whether every partial key is among the [removable keys](crate::operator::Keyed::removable_keys).
-    fn can_remove_partial_keys(&self) -> bool {
-        false
-    }
 }
 
 /// A request for rows of one key in one table, which the input needs from `row` on.
@@ -124,8 +119,6 @@ pub struct LackingRows {
     pub items: Vec<Request<Item>>,
     /// The requests for whole keys.
     pub keys: Vec<Request<RemainingRows>>,
-    /// The hashes of the partial keys whose rows on disk are no longer needed. The other requests must be repeated afterwards.
-    pub discarded: Vec<u64>,
 }
 
 /// Collects the rows that an operator lacks for a batch.
@@ -222,11 +215,6 @@ impl<'a> Requests<'a> {
         if self.outline(table, hash).is_some() {
             self.lacking.keys.push(Request { row, table, hash, wanted: RemainingRows });
         }
-    }
-
-    /// Asks to drop the rows that a key has on disk, so that it is no longer partial.
-    pub(crate) fn discard_key(&mut self, hash: u64) {
-        self.lacking.discarded.push(hash);
     }
 
     /// Like [`Requests::all_rows`], for every table.

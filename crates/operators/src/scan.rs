@@ -1,11 +1,8 @@
 //! The interface through which an operator works on a spilled key that it needs as a whole, but that does not fit in memory.
 //!
 //! The runtime *scans* a large table of such a key, and passes each part to a new instance of the operator, together with the rest of
-//! the key. There are two [purposes](ScanPurpose):
-//!
-//! - In a refill, the instance is only evicted again. It thereby chooses the key's eager rows among those of all parts.
-//! - In a *pass*, the instance also processes the rows or fires the timers that need the key. Only its changes to the part are kept, so
-//!   every pass starts from the same state of the other tables. A final pass without any part then changes those tables.
+//! the key. In such a *pass*, the instance processes the rows or fires the timers that need the key. Only its changes to the part are kept,
+//! so every pass starts from the same state of the other tables. A final pass without any part then changes those tables.
 //!
 //! A result that depends on several parts is collected in [`PartialResults`], and is emitted by the final pass.
 //!
@@ -24,14 +21,13 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use weir_state::spill::Item;
-pub use weir_state::spill::ScanPurpose;
 
 use crate::aggregate::table::GroupTable;
 
 /// A [`crate::operator::Keyed`] operator whose large keys can be scanned.
 pub trait KeyScans {
-    /// Returns the scan that can replace loading all rows of `table`, for the rows of an input, or for timers if `input` is `None`.
-    fn scan_purpose(&self, input: Option<usize>, table: &str) -> Option<ScanPurpose>;
+    /// Returns whether a scan can replace loading all rows of `table`, for the rows of an input, or for timers if `input` is `None`.
+    fn can_scan(&self, input: Option<usize>, table: &str) -> bool;
 
     /// Declares that the next batch or advance of time is a pass.
     fn begin_pass(&mut self, pass: Pass);

@@ -2,10 +2,15 @@
 //!
 //! For each fraction, a *band* has all values between two limits around the percentile, and only the total weight of the values
 //! below them. The list is read again when a percentile leaves its band. The width of a band is proportional to the list, so
-//! the cost per change stays constant even if the values keep rising. Bands are not part of snapshots.
+//! the cost per change stays constant even if the values keep rising. If the list is on disk in the order of its values, the band
+//! [follows](Bands::follow) the percentile instead. Bands are not part of snapshots.
+
+use weir_state::spill::Direction;
+use weir_types::Result;
 
 use super::ranked::{Cursor, VALUE_BYTES, Weights, change_weight};
 use super::summary::{Sample, ranks, summary_of};
+use crate::encoding::{Encoded, encoded_fields};
 
 /// The number of distinct values that a new band has at least on each side of its percentile.
 const WIDTH_MIN: usize = 32;
@@ -13,6 +18,8 @@ const WIDTH_MIN: usize = 32;
 const WIDTH_PARTS: usize = 32;
 /// A band is narrowed when it has this many times its width in values.
 const WIDTHS_MAX: usize = 4;
+/// The number of values by which a narrow band moves at most in one step.
+const STEP_VALUES_MAX: usize = 4096;
 
 /// The limits of a band, and the weights that locate it among all values.
 #[derive(Clone, Copy, Debug)]
@@ -34,10 +41,12 @@ impl Extent {
         is_within
     }
 
-    /// Returns whether the band has both ranks, even if they are wrong by `margin`.
-    fn covers(&self, [lower, upper]: [i128; 2], margin: i128) -> bool {
-        (self.low == i64::MIN || self.below + margin <= lower)
-            && (self.high == i64::MAX || upper + margin < self.below + self.within)
+    /// Returns the direction in which the band must move to have both ranks, unless it has them.
+    fn direction_to(&self, [lower, upper]: [i128; 2]) -> Option<Direction> {
+        if self.low > i64::MIN && lower < self.below {
+            return Some(Direction::Backward);
+        }
+        (self.high < i64::MAX && upper >= self.below + self.within).then_some(Direction::Forward)
     }
 }
 
@@ -85,6 +94,28 @@ impl Band {
         }
     }
 
+    /// Adds the values next to one limit, the nearest first. `is_last` tells that there are no further ones.
+    fn extend(&mut self, direction: Direction, samples: &[Sample], is_last: bool) {
+        let weight: i128 = samples.iter().map(|sample| sample.weight).sum();
+        let limit = samples.last().filter(|_| !is_last).map(|sample| sample.value);
+        if direction == Direction::Forward {
+            self.extent.high = limit.unwrap_or(i64::MAX);
+        } else {
+            self.extent.low = limit.unwrap_or(i64::MIN);
+            self.extent.below -= weight;
+        }
+        self.extent.within += weight;
+        self.weights.extend(samples.iter().map(|sample| (sample.value, sample.weight)));
+        self.cursor = Cursor::START;
+    }
+
+    /// Keeps `width` values on each side of `rank` if there are far more.
+    fn narrow(&mut self, rank: i128, width: usize) {
+        if self.weights.len() > WIDTHS_MAX * width {
+            *self = Self::around(&Vec::from_iter(self.samples()), self.extent, rank, width);
+        }
+    }
+
     /// Returns the value at a rank among all values, or `None` if the band lacks it.
     fn value_at(&mut self, rank: i128) -> Option<i64> {
         self.cursor.seek(&self.weights, rank - self.extent.below)
@@ -95,8 +126,9 @@ impl Band {
 #[derive(Debug)]
 pub(crate) struct Bands {
     bands: Vec<Band>,
-    /// The number of the list's elements, and their weight.
+    /// The number of the list's elements, without those that were on disk when the bands were created or decoded.
     elements: usize,
+    /// The weight of all elements.
     total: i128,
     summary: Vec<Sample>,
 }
@@ -110,6 +142,13 @@ impl Bands {
         let width = width(elements, fractions);
         let band = |fraction: &f64| Band::around(&samples, Extent::UNLIMITED, ranks(*fraction, total.max(1))[0], width);
         Self { bands: fractions.iter().map(band).collect(), elements, total, summary: Vec::new() }
+    }
+
+    /// Creates bands that precede all values of a list with the weight `total`.
+    pub(super) fn before_values(total: i128, fractions: &[f64]) -> Self {
+        // No sample has the least integer.
+        let band = |_| Band::new(Extent { high: i64::MIN, ..Extent::UNLIMITED }, &[]);
+        Self { bands: fractions.iter().map(band).collect(), elements: 0, total, summary: Vec::new() }
     }
 
     /// Returns the number of the list's elements.
@@ -136,46 +175,44 @@ impl Bands {
             return false;
         };
         self.summary = summary;
-        let width = width(self.elements, fractions);
-        for (band, fraction) in self.bands.iter_mut().zip(fractions) {
-            if band.weights.len() > WIDTHS_MAX * width {
-                let sorted: Vec<Sample> = band.samples().collect();
-                *band = Band::around(&sorted, band.extent, ranks(*fraction, self.total)[0], width);
-            }
-        }
+        self.narrow(fractions);
         true
     }
 
-    pub(super) fn forecast(&self, fractions: &[f64]) -> Forecast {
-        let extents = fractions.iter().copied().zip(self.bands.iter().map(|band| band.extent)).collect();
-        Forecast { extents, total: self.total, uncertain_weight: 0 }
+    fn narrow(&mut self, fractions: &[f64]) {
+        let width = width(self.elements, fractions);
+        for (band, fraction) in self.bands.iter_mut().zip(fractions) {
+            band.narrow(ranks(*fraction, self.total.max(1))[0], width);
+        }
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let mut numbers = vec![self.elements as i128, self.total];
-        for band in &self.bands {
-            let Extent { low, high, below, .. } = band.extent;
-            numbers.extend([low.into(), high.into(), below, band.weights.len() as i128]);
-            numbers.extend(band.samples().flat_map(|sample| [sample.value.into(), sample.weight]));
+    /// Moves each band until it has its percentile. `nearest` receives a value, a direction and a number. It returns that many distinct
+    /// values from the given one on, the nearest first, or fewer if the list has no more.
+    pub(super) fn follow(
+        &mut self,
+        fractions: &[f64],
+        mut nearest: impl FnMut(i64, Direction, usize) -> Result<Vec<Sample>>,
+    ) -> Result<()> {
+        let width = width(self.elements, fractions);
+        for (band, fraction) in self.bands.iter_mut().zip(fractions) {
+            let ranks = ranks(*fraction, self.total.max(1));
+            let mut count = width;
+            while let Some(direction) = band.extent.direction_to(ranks) {
+                let next = if direction == Direction::Forward { band.extent.high + 1 } else { band.extent.low - 1 };
+                let samples = nearest(next, direction, count)?;
+                band.extend(direction, &samples, samples.len() < count);
+                band.narrow(ranks[0], width);
+                count = (2 * count).min(STEP_VALUES_MAX).max(width);
+            }
         }
-        numbers.into_iter().flat_map(i128::to_le_bytes).collect()
+        Ok(())
     }
 
-    /// Returns `None` if the bytes are not the bands of these fractions.
-    pub(super) fn decode(bytes: &[u8], fractions: &[f64]) -> Option<Self> {
-        let mut numbers = bytes.as_chunks().0.iter().map(|number| i128::from_le_bytes(*number));
-        let elements = numbers.next()? as usize;
-        let total = numbers.next()?;
-        let mut bands = Vec::with_capacity(fractions.len());
-        for _ in fractions {
-            let extent =
-                Extent { low: numbers.next()? as i64, high: numbers.next()? as i64, below: numbers.next()?, within: 0 };
-            let samples =
-                (0..numbers.next()?).map(|_| Some(Sample { value: numbers.next()? as i64, weight: numbers.next()? }));
-            bands.push(Band::new(extent, &samples.collect::<Option<Vec<_>>>()?));
-        }
-        let mut decoded = Self { bands, elements, total, summary: Vec::new() };
-        decoded.refresh(fractions).then_some(decoded)
+    /// Reduces the bands to the width that suffices once the whole list is on disk.
+    pub(super) fn into_spilled(mut self, fractions: &[f64]) -> Self {
+        self.elements = 0;
+        self.narrow(fractions);
+        self
     }
 
     /// Returns the memory usage in bytes.
@@ -189,31 +226,20 @@ fn width(elements: usize, fractions: &[f64]) -> usize {
     (elements / (WIDTH_PARTS * fractions.len())).max(WIDTH_MIN)
 }
 
-/// Predicts whether the bands of a list will still have its percentiles after some changes.
-#[derive(Debug)]
-pub(crate) struct Forecast {
-    /// Each fraction with the extent of its band.
-    extents: Vec<(f64, Extent)>,
-    total: i128,
-    /// The weight of the changes that may not take effect. Each of them moves a rank within its band by at most its weight.
-    uncertain_weight: i128,
+impl Encoded for Band {
+    fn write(&self, into: &mut Vec<u8>) {
+        self.extent.write(into);
+        Vec::from_iter(self.samples()).write(into);
+    }
+
+    fn read(bytes: &mut &[u8]) -> Option<Self> {
+        Some(Self::new(Extent::read(bytes)?, &Vec::read(bytes)?))
+    }
 }
 
-impl Forecast {
-    /// Adds the next change, and returns whether the bands suffice after it.
-    pub(crate) fn covers_after(&mut self, sample: Sample, is_added: bool, is_certain: bool) -> bool {
-        let weight = if is_added { sample.weight } else { -sample.weight };
-        self.total += weight;
-        self.uncertain_weight += if is_certain { 0 } else { sample.weight };
-        // The ranks of another total can be rounded differently.
-        let margin = self.uncertain_weight + if self.uncertain_weight > 0 { 2 + (self.total >> 50) } else { 0 };
-        let mut covers = true;
-        for (fraction, extent) in &mut self.extents {
-            extent.change(sample.value, weight);
-            covers &= extent.covers(ranks(*fraction, self.total.max(1)), margin);
-        }
-        covers
-    }
+encoded_fields! {
+    Extent { low, high, below, within }
+    Bands { bands, elements, total, summary }
 }
 
 #[cfg(test)]
@@ -254,34 +280,32 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
         #[test]
-        fn bands_have_the_exact_summary_whenever_they_were_forecast_to(
-            steps in prop::collection::vec((0..2000i64, 0..3i128, 0..10u8), 1500),
-            drift in 0..4i64,
+        fn bands_follow_their_percentiles(
+            steps in prop::collection::vec((0..2000i64, 0..3i128, 0..9u8), 1500),
+            drift in -3..4i64,
         ) {
             let mut samples: Vec<Sample> = Vec::new();
             let mut bands = Bands::new(Vec::new(), &FRACTIONS);
-            for (number, batch) in (0..).zip(steps.chunks(30)) {
-                let mut forecast = bands.forecast(&FRACTIONS);
-                let mut covers = true;
+            for (number, batch) in (0..).zip(steps.chunks(100)) {
                 for &(value, weight, kind) in batch {
                     let is_added = kind < 7 || samples.is_empty();
-                    let sample = match kind {
-                        7..9 if !is_added => samples.remove(if drift > 1 { 0 } else { value as usize % samples.len() }),
-                        _ => Sample { value: value + drift * number * 100, weight },
+                    let sample = match is_added {
+                        true => Sample { value: value + drift * number * 300, weight },
+                        false => samples.remove(if drift > 1 { 0 } else { value as usize % samples.len() }),
                     };
-                    // The last kind retracts a value that the list lacks.
-                    covers = forecast.covers_after(sample, is_added, is_added || kind < 8);
                     samples.extend(is_added.then_some(sample));
-                    if is_added || kind < 9 {
-                        bands.change(sample, is_added);
-                    }
+                    bands.change(sample, is_added);
                 }
-                if !bands.refresh(&FRACTIONS) {
-                    prop_assert!(!covers);
-                    bands = Bands::new(samples.clone(), &FRACTIONS);
+                if number % 7 == 6 {
+                    bands = Bands::before_values(bands.total, &FRACTIONS);
                 }
-                bands = Bands::decode(&bands.encode(), &FRACTIONS).unwrap();
+                let mut sorted = samples.clone();
+                Sample::sort(&mut sorted);
+                bands.follow(&FRACTIONS, |value, direction, count| Ok(Sample::nearest(&sorted, value, direction, count))).unwrap();
+                prop_assert!(bands.refresh(&FRACTIONS));
+                bands = Bands::read(&mut bands.into_spilled(&FRACTIONS).to_bytes().as_slice()).unwrap();
                 prop_assert_eq!(bands.summary(), summary_by_sorting(&samples));
+                prop_assert!(bands.bands.iter().all(|band| band.weights.len() <= WIDTHS_MAX * WIDTH_MIN));
             }
         }
     }

@@ -95,11 +95,6 @@ impl Chains {
         std::iter::successors(self.first(group), |slot| at(self.links[*slot as usize].last))
     }
 
-    /// Returns the slots of a group, starting with the last one.
-    pub(crate) fn backwards(&self, group: u32) -> impl Iterator<Item = u32> + '_ {
-        std::iter::successors(self.last(group), |slot| at(self.links[*slot as usize].first))
-    }
-
     /// Returns the memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
         (self.ends.len() + self.links.len()) * size_of::<Ends>()

@@ -140,6 +140,19 @@ impl Distinct {
         Ok(kept)
     }
 
+    /// Returns the number of values of each of `groups` group slots.
+    pub(crate) fn group_sizes(&self, groups: usize) -> Vec<u32> {
+        let mut sizes = vec![0; groups];
+        for entry in self.entries.held() {
+            match self.entries.key(0, entry) {
+                KeyValue::Wide(packed) => sizes[(packed >> 64) as usize] += 1,
+                KeyValue::Word(owner) => sizes[owner as usize] += 1,
+                KeyValue::Null | KeyValue::Bytes(_) => {}
+            }
+        }
+        sizes
+    }
+
     /// Removes and returns the values of a group. Requires a set that was created with `chained`.
     pub(crate) fn take_group(&mut self, owner: u32) -> Result<Taken> {
         let entries = self.chains.as_mut().map_or(Vec::new(), |chains| chains.take(owner));

@@ -16,17 +16,8 @@ pub(crate) fn value_tables(plan: &Plan, leading: usize, name: impl Fn(usize) -> 
     (0..plan.sets.len()).map(table).collect()
 }
 
-/// The rows of a batch whose groups are partial in one value set.
-pub(crate) struct PartialValues {
-    pub(crate) set: usize,
-    pub(crate) rows: Vec<usize>,
-    /// The set's column of the batch, in key form.
-    pub(crate) values: Values,
-}
-
-/// Requests the values that a batch has for partial groups, and returns the sets in which there are any.
-pub(crate) fn request_values(plan: &Plan, batch: &Batch, requests: &mut Requests<'_>) -> Result<Vec<PartialValues>> {
-    let mut partial = Vec::new();
+/// Requests the values that a batch has for partial groups.
+pub(crate) fn request_values(plan: &Plan, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
     for (set, argument) in plan.sets.iter().map(|set| plan.arguments[set.argument]).enumerate() {
         let rows = requests.partial_rows(set);
         if rows.is_empty() {
@@ -36,9 +27,8 @@ pub(crate) fn request_values(plan: &Plan, batch: &Batch, requests: &mut Requests
         for &row in rows.iter().filter(|row| !values.is_null(**row)) {
             requests.item(set, row, Item::of([values.key_value(row)]));
         }
-        partial.push(PartialValues { set, rows, values });
     }
-    Ok(partial)
+    Ok(())
 }
 
 /// Returns the key columns of a batch in key form.

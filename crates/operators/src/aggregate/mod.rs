@@ -14,6 +14,7 @@ pub(crate) mod names;
 pub(crate) mod partials;
 mod places;
 pub(crate) mod plan;
+pub(crate) mod positions;
 pub(crate) mod ranked;
 pub(crate) mod remainders;
 pub(crate) mod result_columns;

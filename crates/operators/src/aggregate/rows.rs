@@ -6,6 +6,7 @@
 
 mod copies;
 mod interleaving;
+mod spilled;
 mod summaries;
 
 use std::ops::Range;
@@ -13,7 +14,7 @@ use std::ops::Range;
 use arrow::array::{ArrayRef, LargeBinaryBuilder};
 use arrow::datatypes::DataType;
 use weir_state::Since;
-use weir_state::keys::{KeyTable, KeyValue};
+use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
 use weir_state::pages::Pages;
 use weir_state::rows::{FrozenRows, RowTable};
@@ -218,23 +219,6 @@ impl Rows {
             _ => (None, Some(self.lists.of(group))),
         };
         last.into_iter().chain(all.into_iter().flatten()).map(|slot| self.element(slot))
-    }
-
-    /// Returns the slot and the sequence number of each value of a group, starting at one end of its list.
-    pub(crate) fn positions(&self, group: u32, from_last: bool) -> impl Iterator<Item = (u32, i64)> {
-        let forwards = (!from_last).then(|| self.lists.of(group)).into_iter().flatten();
-        let backwards = from_last.then(|| self.lists.backwards(group)).into_iter().flatten();
-        forwards.chain(backwards).map(|slot| (slot, self.rows.number(slot)))
-    }
-
-    /// Returns the value in a slot, in the form in which equal values are identical.
-    pub(crate) fn key_value(&self, slot: u32) -> KeyValue<'_> {
-        self.rows.get(slot).key_value(0, self.form)
-    }
-
-    /// Returns whether a group's list has the value at `row`.
-    pub(crate) fn contains(&mut self, values: &Values, row: usize, group: u32) -> bool {
-        self.find(group, Element::at(values, row)).is_some()
     }
 
     pub(crate) fn table_mut(&mut self) -> &mut RowTable {

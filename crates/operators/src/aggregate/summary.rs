@@ -18,6 +18,7 @@ use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{Float64Type, Int64Type};
 use arrow_schema::{ArrowError, DataType, Field, FieldRef, Fields, Schema, SchemaRef};
 use weir_functions::percentile_ranks;
+use weir_state::spill::Direction;
 use weir_types::{Error, Result};
 
 use crate::calc::Expr;
@@ -56,6 +57,18 @@ impl Sample {
             earlier.weight += if is_equal { later.weight } else { 0 };
             is_equal
         });
+    }
+
+    /// Returns up to `count` of the `sorted` samples from `value` on in a direction, the nearest first.
+    pub(super) fn nearest(sorted: &[Self], value: i64, direction: Direction, count: usize) -> Vec<Self> {
+        if direction == Direction::Forward {
+            return sorted[sorted.partition_point(|sample| sample.value < value)..]
+                .iter()
+                .take(count)
+                .copied()
+                .collect();
+        }
+        sorted[..sorted.partition_point(|sample| sample.value <= value)].iter().rev().take(count).copied().collect()
     }
 }
 

@@ -17,7 +17,7 @@ use crate::ttl::{FORGOTTEN_MAX, StateTtl};
 pub(super) struct Aging {
     pub(super) expiry: weir_state::expiry::Expiry,
     pub(super) clock: Clock,
-    /// Whether some groups are partial, which must be completed before they expire.
+    /// Whether a restore has delivered only a part of some groups, which must not expire before the rest arrives.
     pub(super) is_paused: bool,
     pub(super) counts: ExpiryCounts,
 }
@@ -59,7 +59,7 @@ impl GroupAggregate {
         if !self.has_expiring_consumer || rows.is_empty() {
             return Ok(());
         }
-        self.table.renew_lists(&self.plan, &self.touched.slots)?;
+        self.renew_touched_lists()?;
         let touched = self.touched.slots.len();
         let refreshes =
             Emitted { touched, ops: vec![RowOp::Refresh as u8; touched], groups: (0..touched as u32).collect() };
@@ -69,17 +69,10 @@ impl GroupAggregate {
     /// Removes a bounded number of expired groups. A group for which `waits` returns true is kept, and its TTL
     /// restarts. `waits` receives the group's key hash, the key columns, and the group's row in those columns.
     pub(crate) fn expire_state_unless(&mut self, waits: impl Fn(u64, &[Values], usize) -> bool) -> Result<Progress> {
-        let Some(aging) = self.aging.as_ref().filter(|aging| !aging.is_paused) else { return Ok(Progress::Done) };
-        self.expire_state_at(aging.clock.now_ms(), waits)
-    }
-
-    /// Like [`GroupAggregate::expire_state_unless`], at the given time.
-    pub(super) fn expire_state_at(
-        &mut self,
-        now_ms: i64,
-        waits: impl Fn(u64, &[Values], usize) -> bool,
-    ) -> Result<Progress> {
-        let Some(Aging { expiry, counts, .. }) = &mut self.aging else { return Ok(Progress::Done) };
+        let Some(Aging { expiry, counts, clock, is_paused: false }) = &mut self.aging else {
+            return Ok(Progress::Done);
+        };
+        let now_ms = clock.now_ms();
         let Some(mut gone) = expiry.take_some(now_ms, FORGOTTEN_MAX) else { return Ok(Progress::Done) };
         let keys: Vec<Values> = (0..self.plan.keys.len()).map(|column| self.table.keys.gather(column, &gone)).collect();
         let mut row = 0;
@@ -104,7 +97,7 @@ impl GroupAggregate {
                 *rows.get_mut(slot) = 0;
             }
             self.drop_views(slot)?;
-            self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot, &self.table.keys))?;
+            self.drop_values(slot)?;
             self.table.remove(slot)?;
         }
         Ok(())

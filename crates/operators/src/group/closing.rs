@@ -14,6 +14,7 @@ use weir_types::key_range::KeyRange;
 
 use super::GroupAggregate;
 use super::changes::Changes;
+use super::paged_table::Contents;
 use crate::aggregate::table::Input;
 use crate::element::Watermark;
 use crate::operator::{Collector, Progress, RowTimes};
@@ -51,7 +52,7 @@ impl Closing {
 
     /// Returns whether a row is late. `hash` is the hash of its `keys`.
     #[inline]
-    pub(super) fn is_late(&self, keys: &[Values], row: usize, hash: u64, passed: Watermark) -> bool {
+    fn is_late(&self, keys: &[Values], row: usize, hash: u64, passed: Watermark) -> bool {
         let Data::Words(ends) = &keys[self.key].data else { return false };
         ends[row].saturating_sub(1) <= self.over_until.of(hash).max(passed.0)
     }
@@ -98,6 +99,11 @@ impl GroupAggregate {
         let end = *first.key();
         let slots = first.get_mut();
         let some = self.table.fill(&mut Room::default(), slots.iter().rev().copied());
+        // The size of a list on disk is unknown, so its group ends the batch.
+        let whole_lists = || self.paged.iter().filter(|table| matches!(table.contents, Contents::WholeList(_)));
+        let has_spilled_list =
+            |slot: &u32| whole_lists().any(|table| table.is_partial(self.table.keys.hash(*slot), *slot));
+        let some = slots.iter().rev().take(some).position(has_spilled_list).map_or(some, |before| before + 1);
         let mut over = slots.split_off(slots.len() - some);
         if slots.is_empty() {
             first.remove();
@@ -115,9 +121,11 @@ impl GroupAggregate {
         if over.is_empty() {
             return Ok(Progress::More);
         }
-        if self.emits_changes() || self.awaits_parts {
-            self.drop_groups(&over)?;
-        } else if self.user_calls.is_empty() {
+        if self.emits_changes() {
+            return self.drop_groups(&over).map(|()| Progress::More);
+        }
+        self.load_list_results(&self.partial_groups(&over))?;
+        if self.user_calls.is_empty() {
             self.emit_closed(out)?;
         } else {
             self.pending = Some(self.request_window_results()?);

@@ -6,13 +6,14 @@
 //! group sorted; that order is not stored in snapshots.
 
 use std::collections::BTreeSet;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use weir_state::Since;
 use weir_state::keys::{FrozenKeys, KeyTable, KeyValue};
 use weir_state::memory::Memory;
 use weir_state::pages::Pages;
+use weir_state::spill::{Direction, WritePosition};
 use weir_state::values::{Data, Form, Values};
 use weir_types::graph::AggregateFunction;
 use weir_types::{Error, Result};
@@ -22,6 +23,7 @@ use crate::aggregate::accumulator::Accumulator;
 use crate::aggregate::chains::Chains;
 use crate::aggregate::distinct::entry_hash;
 use crate::aggregate::plan::{Plan, ValueSet};
+use crate::aggregate::positions::{End, append_filters, append_place, place_of, string_at, wide_at, word_at};
 use crate::aggregate::summary::sortable_bits;
 use crate::aggregate::table::{GroupTable, Input};
 
@@ -73,7 +75,7 @@ fn entry_keys(input: &Input, values: &Values, (rows, slots): (&[u32], &[u32])) -
     [Values { data: Data::Words(owners.into()), nulls: None }, values.clone()]
 }
 
-fn is_extreme(function: AggregateFunction) -> bool {
+pub(super) fn is_extreme(function: AggregateFunction) -> bool {
     matches!(function, AggregateFunction::Min | AggregateFunction::Max)
 }
 
@@ -125,9 +127,7 @@ impl Counted {
                     order.change(slot, values, row as usize, is_gone(row));
                 }
             }
-            let (extremes, sums): (Vec<usize>, Vec<usize>) =
-                set.calls[bit].iter().partition(|&&call| is_extreme(plan.calls[call].fold.function));
-            for call in sums {
+            for &call in set.calls[bit].iter().filter(|call| !is_extreme(plan.calls[**call].fold.function)) {
                 let fold = plan.calls[call].fold;
                 let accumulator = &mut accumulators[call];
                 match retracted {
@@ -137,11 +137,8 @@ impl Counted {
             }
             changed_slots.sort_unstable();
             changed_slots.dedup();
-            for call in extremes {
-                if let Some(order) = &self.orders[bit] {
-                    let least = plan.calls[call].fold.function == AggregateFunction::Min;
-                    order.write(changed_slots, least, &mut accumulators[call])?;
-                }
+            if let Some(order) = &self.orders[bit] {
+                order.write_calls(plan, &set.calls[bit], changed_slots, accumulators)?;
             }
         }
         self.sweep(groups)
@@ -270,51 +267,58 @@ impl Counted {
         Ok(())
     }
 
-    /// Returns the entries of a group.
-    pub(super) fn entries_of(&self, slot: u32) -> impl Iterator<Item = u32> {
-        self.chains.of(slot)
+    /// Returns whether a group has more than `count` values in memory.
+    pub(super) fn has_more_values(&self, slot: u32, count: usize) -> bool {
+        self.chains.of(slot).nth(count).is_some()
     }
 
-    /// Converts a value from key form to a form that compares in the order of `MIN` and `MAX`.
-    pub(super) fn sortable<'a>(&self, value: KeyValue<'a>) -> KeyValue<'a> {
-        match (value, self.orders.iter().flatten().next()) {
-            (KeyValue::Word(bits), Some(Order::Words { floats: true, .. })) => KeyValue::Word(sortable_bits(bits)),
-            _ => value,
+    /// Returns the place of the value at one end of a group's order.
+    pub(super) fn end_place(&self, slot: u32, end: End) -> Option<Vec<u8>> {
+        let least = end.direction == Direction::Forward;
+        Some(place_of(match self.orders[end.filter].as_ref()? {
+            Order::Words { values, .. } => KeyValue::Word(*extreme(values, slot, i64::MIN, least)?),
+            Order::Wides(set) => KeyValue::Wide(*extreme(set, slot, i128::MIN, least)?),
+            Order::Bytes(set) => KeyValue::Bytes(extreme(set, slot, Arc::default(), least)?),
+        }))
+    }
+
+    /// Adds the result of [`Counted::end_place`] to the order of a group whose values are on disk. The next value is then needed only
+    /// when this one has been retracted.
+    pub(super) fn restore_end(&mut self, slot: u32, end: End, place: &[u8]) {
+        match &mut self.orders[end.filter] {
+            Some(Order::Words { values, .. }) => values.extend(word_at(place).map(|word| (slot, word))),
+            Some(Order::Wides(set)) => set.extend(wide_at(place).map(|wide| (slot, wide))),
+            Some(Order::Bytes(set)) => set.extend(string_at(place).map(|string| (slot, string.into()))),
+            None => {}
         }
     }
 
-    /// Returns the [sortable](Counted::sortable) value of an entry.
-    pub(super) fn sortable_entry(&self, entry: u32) -> KeyValue<'_> {
-        self.sortable(self.entries.key(1, entry))
-    }
-
-    /// Returns the [sortable](Counted::sortable) values of a group that pass a filter of `MIN` or `MAX`.
-    pub(super) fn sorted_values(
+    /// Sets the accumulators of `MIN` and `MAX` for some groups to the ends of their orders.
+    pub(super) fn write_extremes(
         &self,
-        filter: usize,
-        slot: u32,
-        is_ascending: bool,
-    ) -> Box<dyn Iterator<Item = KeyValue<'_>> + '_> {
-        fn of_group<'a, T: Ord + Clone>(
-            set: &'a BTreeSet<(u32, T)>,
-            (slot, bottom): (u32, T),
-            is_ascending: bool,
-            value: fn(&'a T) -> KeyValue<'a>,
-        ) -> Box<dyn Iterator<Item = KeyValue<'a>> + 'a> {
-            let end = slot.checked_add(1).map_or(Bound::Unbounded, |next| Bound::Excluded((next, bottom.clone())));
-            let values = set.range((Bound::Included((slot, bottom)), end)).map(move |(_, stored)| value(stored));
-            if is_ascending { Box::new(values) } else { Box::new(values.rev()) }
-        }
-        match &self.orders[filter] {
-            Some(Order::Words { values, .. }) => {
-                of_group(values, (slot, i64::MIN), is_ascending, |word| KeyValue::Word(*word))
+        plan: &Plan,
+        set: usize,
+        slots: &[u32],
+        accumulators: &mut [Accumulator],
+    ) -> Result<()> {
+        let mut ordered =
+            self.orders.iter().zip(&plan.sets[set].calls).filter_map(|(order, calls)| Some((order.as_ref()?, calls)));
+        ordered.try_for_each(|(order, calls)| order.write_calls(plan, calls, slots, accumulators))
+    }
+
+    /// Returns the [positions](crate::aggregate::positions) of the entries. The set must not be used afterwards.
+    pub(super) fn take_positions(&mut self) -> WritePosition {
+        let has_floats = self.orders.iter().any(|order| matches!(order, Some(Order::Words { floats: true, .. })));
+        // The tables share their pages with the frozen state, so keeping them costs little memory.
+        let entries = std::mem::replace(&mut self.entries, KeyTable::new(&[], 0));
+        let counts = std::mem::take(&mut self.counts);
+        Box::new(move |entry, into| {
+            match entries.key(1, entry) {
+                KeyValue::Word(bits) if has_floats => append_place(KeyValue::Word(sortable_bits(bits)), into),
+                value => append_place(value, into),
             }
-            Some(Order::Wides(set)) => of_group(set, (slot, i128::MIN), is_ascending, |wide| KeyValue::Wide(*wide)),
-            Some(Order::Bytes(set)) => {
-                of_group(set, (slot, Arc::default()), is_ascending, |bytes| KeyValue::Bytes(bytes))
-            }
-            None => Box::new(std::iter::empty()),
-        }
+            append_filters(counts.len(), |filter| *counts[filter].get(entry) > 0, into);
+        })
     }
 
     /// Removes all values of a group. The group must still be in `groups`.
@@ -366,6 +370,15 @@ impl Order {
             // Unreachable, because all values of a set have the planned type.
             _ => {}
         }
+    }
+
+    /// Sets the accumulators of those of `calls` that are `MIN` or `MAX`.
+    fn write_calls(&self, plan: &Plan, calls: &[usize], slots: &[u32], accumulators: &mut [Accumulator]) -> Result<()> {
+        calls.iter().try_for_each(|&call| match plan.calls[call].fold.function {
+            AggregateFunction::Min => self.write(slots, true, &mut accumulators[call]),
+            AggregateFunction::Max => self.write(slots, false, &mut accumulators[call]),
+            _ => Ok(()),
+        })
     }
 
     /// Sets a call's accumulators to the least or the greatest values of these groups.

@@ -8,14 +8,14 @@
 //! - Window groups ([`closing`]) emit once, when the watermark reaches the end of the window, unless they emit early.
 //! - If the input has retractions, each group counts its rows, each sum counts its values, and `MIN`, `MAX` and
 //!   `DISTINCT` count the occurrences of each value ([`counted`]). Rows take effect in order ([`changes`]).
+//! - When state is spilled, the values of a large group stay on disk until they are read ([`paging`]).
 
 mod aging;
 mod changes;
 mod closing;
 mod counted;
-mod extremes;
-mod partial;
-mod partial_lists;
+mod paged_table;
+mod paging;
 mod running;
 #[cfg(test)]
 mod schema_tests;
@@ -56,13 +56,13 @@ use crate::aggregate::user::UserAggregate;
 use crate::aggregate::views::Views;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
-use crate::partial_keys::PartialKeys;
+use crate::paged_rows::PagedRows;
 use crate::portion::{OutputSlices, Portion, Room, WIDE_BYTES};
-use crate::scan::KeyScans;
 use aging::Aging;
 use changes::{Changes, SlotSet, Touched, retracts};
 use closing::Closing;
 use counted::Counted;
+use paged_table::PagedTable;
 pub(crate) use running::PendingRun;
 use user_calls::PendingRequests;
 
@@ -100,8 +100,8 @@ pub struct GroupAggregate {
     /// One entry for each user-defined call.
     views: Vec<Views>,
     pending: Option<PendingRequests>,
-    /// Whether windows close only to remove a part of their values. The final pass of the scan emits them.
-    awaits_parts: bool,
+    /// The tables of which large groups leave rows on disk, starting with the value sets. Empty unless the operator can spill.
+    paged: Vec<PagedTable>,
     output_slices: OutputSlices,
 }
 
@@ -146,7 +146,7 @@ impl GroupAggregate {
             restored: Vec::new(),
             user_calls: Vec::new(),
             pending: None,
-            awaits_parts: false,
+            paged: Vec::new(),
             output_slices: OutputSlices::default(),
             closing: window_end.map(|key| Closing::new(key, *emits_early, range)),
         })
@@ -199,18 +199,31 @@ impl GroupAggregate {
         responses: &[AccumulateResponse],
         out: &mut dyn Collector,
     ) -> Result<()> {
+        let partial = self.partial_groups(&self.touched.slots);
+        self.load_changed_values(input, &changes.rows, changes.retracted.as_deref())?;
         let compares = self.emits_changes() && (self.update_before || !self.always_changes);
-        let before = (compares && self.touched.existed.contains(&true)).then(|| self.results()).transpose()?;
+        let mut before = None;
+        if compares && self.touched.existed.contains(&true) {
+            self.load_list_results(&partial)?;
+            before = Some(self.results()?);
+        }
         self.take_in(input, changes)?;
+        self.load_extremes(&partial)?;
         self.store_touched(responses)?;
         if self.emits_changes() {
-            self.table.renew_lists(&self.plan, &self.touched.slots)?;
+            self.renew_touched_lists()?;
             self.note_widest();
             self.emit(Some(input), before.as_deref(), out)?;
         }
         self.open_windows();
         self.note_written();
         self.sweep()
+    }
+
+    /// Prepares the lists of the touched groups for building their results.
+    fn renew_touched_lists(&mut self) -> Result<()> {
+        self.load_list_results(&self.partial_groups(&self.touched.slots))?;
+        self.table.renew_lists(&self.plan, &self.touched.slots)
     }
 
     /// Returns whether each batch emits its changes. Otherwise a group is emitted when its window closes.
@@ -278,15 +291,14 @@ impl GroupAggregate {
     /// Resets the groups that lost all of their rows within the batch and then received new ones. Their views were
     /// dropped before the request.
     fn begin_anew(&mut self) -> Result<()> {
-        let Self { table, counted, touched, rows: Some(counts), .. } = self else { return Ok(()) };
-        if touched.emptied.is_empty() {
+        if self.touched.emptied.is_empty() {
             return Ok(());
         }
-        for &slot in touched.emptied.iter().filter(|&&slot| *counts.get(slot) > 0) {
-            table.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
-            counted.iter_mut().try_for_each(|counted| counted.drop_group(slot, &table.keys))?;
+        for slot in Vec::from_iter(self.touched.emptied.iter().copied().filter(|slot| self.exists(*slot))) {
+            self.table.accumulators.iter_mut().for_each(|accumulator| accumulator.reset(slot));
+            self.drop_values(slot)?;
         }
-        table.record_removals()
+        self.table.record_removals()
     }
 
     /// Returns the current aggregate columns of the touched groups.
@@ -310,7 +322,7 @@ impl GroupAggregate {
         let slots: Vec<u32> = self.table.keys.held().collect();
         self.touched.begin(self.table.keys.slots());
         self.touched.add(&slots, |_| false);
-        self.table.renew_lists(&self.plan, &self.touched.slots)?;
+        self.renew_touched_lists()?;
         self.emit(None, None, out)
     }
 
@@ -388,13 +400,11 @@ impl GroupAggregate {
     fn sweep(&mut self) -> Result<()> {
         let Some(rows) = &self.rows else { return Ok(()) };
         self.table.record_removals()?;
-        for (&slot, existed) in self.touched.slots.iter().zip(&self.touched.existed) {
-            if *rows.get(slot) > 0 {
-                continue;
-            }
-            if *existed {
+        let touched = self.touched.slots.iter().copied().zip(self.touched.existed.iter().copied());
+        for (slot, existed) in Vec::from_iter(touched.filter(|(slot, _)| *rows.get(*slot) <= 0)) {
+            if existed {
                 self.drop_views(slot)?;
-                self.counted.iter_mut().try_for_each(|counted| counted.drop_group(slot, &self.table.keys))?;
+                self.drop_values(slot)?;
                 self.table.remove(slot)?;
             } else {
                 // The group never had any state, so snapshots need no tombstone for it.
@@ -570,7 +580,8 @@ impl Operator for GroupAggregate {
         let counted: usize = self.counted.iter().map(Counted::bytes).sum();
         let aging = self.aging.as_ref().map_or(0, |aging| aging.expiry.bytes());
         let views: usize = self.views.iter().map(Views::bytes).sum();
-        (self.table.bytes() + rows + counted + views + self.touched.bytes() + aging) as u64
+        let paged: usize = self.paged.iter().map(PagedTable::bytes).sum();
+        (self.table.bytes() + rows + counted + views + paged + self.touched.bytes() + aging) as u64
     }
 
     fn late_rows(&self) -> u64 {
@@ -618,16 +629,13 @@ impl Keyed for GroupAggregate {
         lists.collect()
     }
 
-    fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        Some(self)
-    }
-
-    fn key_scans(&mut self) -> Option<&mut dyn KeyScans> {
-        if self.has_only_value_sets() && (self.has_extremes() || self.closing.is_some()) { Some(self) } else { None }
+    fn paged_rows(&mut self) -> Option<Box<dyn PagedRows + '_>> {
+        let has_paged_rows = self.paged_contents().next().is_some();
+        if has_paged_rows { Some(Box::new(self)) } else { None }
     }
 
     fn allows_unbounded_keys(&mut self) -> bool {
-        self.has_only_value_sets()
+        self.has_only_paged_rows()
     }
 
     fn timing(&self) -> Timing {

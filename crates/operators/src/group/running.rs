@@ -63,12 +63,14 @@ impl GroupAggregate {
     pub(crate) fn start_run(&mut self, columns: &[ArrayRef], steps: &[u32]) -> Result<PendingRun> {
         let input = Input::new(&self.plan, columns, steps.len())?;
         let mut rows: Vec<u32> = (0..steps.len() as u32).collect();
+        self.load_changed_values(&input, &rows, None)?;
         rows.sort_by_key(|&row| steps[row as usize]);
         let is_builtin = |index: &usize| !matches!(self.plan.calls[*index].fold.function, AggregateFunction::User(_));
         let builtins: Vec<usize> = (0..self.plan.calls.len()).filter(is_builtin).collect();
         let mut results: Vec<Vec<ArrayRef>> = vec![Vec::new(); builtins.len()];
         for step in rows.chunk_by(|&a, &b| steps[a as usize] == steps[b as usize]) {
             self.table.update(&self.plan, &input, step, &mut self.scratch)?;
+            self.load_list_results(&self.partial_groups(&self.scratch.slots))?;
             self.table.renew_summaries(&self.scratch.slots)?;
             self.note_run();
             let parts = [TableSlice { table: &self.table, slots: Slots::List(&self.scratch.slots) }];

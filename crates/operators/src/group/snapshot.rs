@@ -24,6 +24,7 @@ use weir_state::keys::FrozenKeys;
 use weir_state::memory::Memory;
 use weir_state::pages::FrozenPages;
 use weir_state::schema::{GROUPS, remainder_call, remainder_field, view_fields};
+use weir_state::spill::OUTLINED_KEYS;
 use weir_state::values::{Data, Values};
 use weir_state::{FrozenTable, RestoredRows, Since};
 use weir_types::graph::AggregateFunction;
@@ -105,6 +106,9 @@ impl GroupAggregate {
 
     /// See [`crate::operator::Operator::restore`].
     pub(super) fn restore_rows(&mut self, state: &RestoredRows) -> Result<()> {
+        if let Some(table) = state.table.strip_prefix(OUTLINED_KEYS) {
+            return self.restore_partial_groups(table, &state.rows);
+        }
         check_rows(state, &self.state_schemas())?;
         if let Some(call) = self.views.iter().position(|views| views.table_name() == state.table) {
             return self.restore_views(call, &state.rows);
@@ -169,7 +173,7 @@ impl GroupAggregate {
         (0..self.plan.calls.len()).find(|&call| list_name(call) == name)
     }
 
-    fn restore_list(&mut self, call: usize, batch: &RecordBatch) -> Result<()> {
+    pub(super) fn restore_list(&mut self, call: usize, batch: &RecordBatch) -> Result<()> {
         let first = 1 + self.plan.keys.len();
         let input = restored_keys(&self.plan, batch, 1)?;
         let rows: Vec<u32> = (0..batch.num_rows() as u32).collect();
@@ -232,7 +236,7 @@ impl GroupAggregate {
         }
     }
 
-    fn restore_set(&mut self, set: usize, batch: &RecordBatch) -> Result<()> {
+    pub(super) fn restore_set(&mut self, set: usize, batch: &RecordBatch) -> Result<()> {
         let first = 1 + self.plan.keys.len();
         let input = restored_keys(&self.plan, batch, 1)?;
         let rows: Vec<u32> = (0..batch.num_rows() as u32).collect();

@@ -6,7 +6,7 @@
 use super::Join;
 use super::pending::Pending;
 use super::snapshot::TABLES;
-use crate::scan::{KeyScans, PartialResults, Pass, ScanPurpose};
+use crate::scan::{KeyScans, PartialResults, Pass};
 
 impl Join {
     /// Returns whether the match counts of the batch's rows still lack some parts of their key.
@@ -27,9 +27,9 @@ impl Join {
 }
 
 impl KeyScans for Join {
-    fn scan_purpose(&self, input: Option<usize>, table: &str) -> Option<ScanPurpose> {
+    fn can_scan(&self, input: Option<usize>, table: &str) -> bool {
         // An input needs its own rows to replace a witness, and then needs them together.
-        input.is_none_or(|input| TABLES[input] != table).then_some(ScanPurpose::Passes)
+        input.is_none_or(|input| TABLES[input] != table)
     }
 
     fn begin_pass(&mut self, pass: Pass) {

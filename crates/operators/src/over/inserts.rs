@@ -28,6 +28,7 @@ use crate::aggregate::user::UserAggregate;
 use crate::element::{Batch, RowOp, Watermark};
 use crate::group::{GroupAggregate, PendingRun};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RowTimes, Timing, WaitingRows};
+use crate::paged_rows::PagedRows;
 use crate::partial_keys::PartialKeys;
 use crate::portion::{Portion, Room};
 use crate::sorted::list::{Entry, List};
@@ -634,12 +635,15 @@ impl Keyed for Ordered {
     }
 
     fn partial_keys(&mut self) -> Option<&mut dyn PartialKeys> {
-        let lacks_support = self.totals.as_mut().is_some_and(|totals| totals.partial_keys().is_none());
-        if self.can_have_partial_keys() && !lacks_support { Some(self) } else { None }
+        if self.can_have_partial_keys() { Some(self) } else { None }
+    }
+
+    fn paged_rows(&mut self) -> Option<Box<dyn PagedRows + '_>> {
+        self.totals.as_mut()?.paged_rows()
     }
 
     fn allows_unbounded_keys(&mut self) -> bool {
-        self.can_have_partial_keys() && self.totals.as_mut().is_some_and(Keyed::allows_unbounded_keys)
+        self.totals.as_mut().is_some_and(Keyed::allows_unbounded_keys)
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

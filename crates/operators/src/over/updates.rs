@@ -38,10 +38,11 @@ use super::user_results::UserResults;
 use crate::aggregate::summary::Summarizer;
 use crate::aggregate::user::UserAggregate;
 use crate::element::{Batch, RowOp, Watermark};
-use crate::operator::{Collector, Frozen, Keyed, Operator, PagedRows, Progress, RefreshRole};
+use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole};
+use crate::paged_rows::PagedRows;
 use crate::partial_keys::PartialKeys;
 use crate::portion::Room;
-use crate::sorted::{Changing, Input, Picked, RefreshedRows, RowPlan, Sorted};
+use crate::sorted::{Changing, Input, Picked, RefreshedRows, RowPlan, Sorted, SortedRows};
 use crate::ttl::StateTtl;
 pub(super) use prefixed::is_built_in_aggregate;
 
@@ -473,7 +474,7 @@ fn failed(error: &ArrowError) -> Error {
 impl Operator for Updating {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
         match &mut self.user {
-            _ if state.table == OUTLINED_KEYS => self.sorted.restore_gaps(&state.rows).map(drop),
+            _ if state.table.starts_with(OUTLINED_KEYS) => self.sorted.restore_gaps(&state.rows).map(drop),
             Some(user) if state.table == RESULTS => user.restore(&state),
             _ => self.changing.restore(&mut self.sorted, &state),
         }
@@ -581,9 +582,10 @@ impl Keyed for Updating {
         if self.can_have_partial_keys() { Some(self) } else { None }
     }
 
-    fn paged_rows(&mut self) -> Option<PagedRows<'_>> {
-        let rows = PagedRows { sorted: &mut self.sorted, identity: self.changing.identity_mut(), counts_values: false };
-        (!self.reach.begins_with_first() && self.user.is_none()).then_some(rows)
+    fn paged_rows(&mut self) -> Option<Box<dyn PagedRows + '_>> {
+        let rows =
+            SortedRows { sorted: &mut self.sorted, identity: self.changing.identity_mut(), counts_values: false };
+        if self.reach.begins_with_first() || self.user.is_some() { None } else { Some(Box::new(rows)) }
     }
 
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {

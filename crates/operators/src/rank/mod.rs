@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 use arrow_schema::{DataType, SchemaRef};
 use weir_state::keys::KeyTable;
 use weir_state::memory::Memory;
+use weir_state::rows::RowTable;
 use weir_state::spill::OUTLINED_KEYS;
 use weir_state::{Horizon, RestoredRows, Since};
 use weir_types::graph::{InputRules, RankSpec, RowChanges};
@@ -37,8 +38,9 @@ use weir_types::{Error, Result};
 
 use crate::element::{Batch, RowOp, Watermark};
 use crate::operator::{Collector, Frozen, Keyed, Operator, Progress, RefreshRole, Timing};
+use crate::paged_rows::PagedRows;
 use crate::sorted::cursor::Cursor;
-use crate::sorted::{Changing, Input, PagedRows, ROWS, RowPlan, Sorted, Touched};
+use crate::sorted::{Changing, Input, ROWS, RowPlan, Sorted, SortedRows, Touched};
 use crate::ttl::StateTtl;
 use at_end::FinalRows;
 pub use deduplicate::Deduplicate;
@@ -187,7 +189,7 @@ fn only_inserts(batch: &Batch) -> Result<()> {
 
 impl Operator for Rank {
     fn restore(&mut self, state: RestoredRows) -> Result<()> {
-        if state.table == OUTLINED_KEYS {
+        if state.table.starts_with(OUTLINED_KEYS) {
             for key in self.sorted.restore_gaps(&state.rows)? {
                 self.windows.iter_mut().for_each(|windows| windows.open(&self.sorted.keys, key));
             }
@@ -357,9 +359,13 @@ impl Keyed for Rank {
         self.windows.is_none() && !self.emits_all
     }
 
-    fn paged_rows(&mut self) -> Option<PagedRows<'_>> {
+    fn numbered_tables(&mut self) -> Vec<&mut RowTable> {
+        vec![&mut self.sorted.rows]
+    }
+
+    fn paged_rows(&mut self) -> Option<Box<dyn PagedRows + '_>> {
         let identity = self.changing.as_mut().and_then(Changing::identity_mut);
-        Some(PagedRows { sorted: &mut self.sorted, identity, counts_values: self.ranks.are_dense() })
+        Some(Box::new(SortedRows { sorted: &mut self.sorted, identity, counts_values: self.ranks.are_dense() }))
     }
 
     fn timing(&self) -> Timing {

@@ -24,7 +24,7 @@ impl<'a> RowLookup<'a> {
     /// Describes the state table `name`, in which the keys and the sequence number precede the values.
     pub(crate) fn item_table(&self, name: &str) -> ItemTable {
         let lookup_columns = self.columns.iter().map(|column| self.plan.keys.len() + 1 + column).collect();
-        ItemTable { name: name.to_owned(), lookup_columns, do_rows_expire: true, has_equal_rows: false }
+        ItemTable { name: name.to_owned(), lookup_columns, do_rows_expire: true, ..ItemTable::default() }
     }
 
     /// Returns those of `rows` that may remove or refresh a stored row, each with the item of that row. With `upserts`, an insert

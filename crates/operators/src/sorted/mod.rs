@@ -41,8 +41,8 @@ pub(crate) use identity::Identity;
 use list::{Entry, List, Spot};
 pub(crate) use lookup::RowLookup;
 use order::{View, is_unambiguous};
-pub use paging::PagedRows;
 use paging::Paging;
+pub(crate) use paging::SortedRows;
 pub(crate) use partial::ROWS_TABLE;
 pub(crate) use plan::{ColumnLocation, RowPlan, SplitRows};
 pub(crate) use refreshes::RefreshedRows;
@@ -203,8 +203,8 @@ impl Sorted {
         busy: impl Fn(&List) -> bool,
         mut gone: impl FnMut(&Self, u32) -> Result<()>,
     ) -> Result<Option<Vec<u32>>> {
-        let is_evicting = self.paging.as_ref().is_some_and(|paging| paging.is_evicting);
-        let Some(idle) = self.idle.as_mut().filter(|_| !is_evicting) else { return Ok(None) };
+        let is_paused = self.paging.as_ref().is_some_and(|paging| paging.has_incomplete_keys);
+        let Some(idle) = self.idle.as_mut().filter(|_| !is_paused) else { return Ok(None) };
         let Some(mut keys) = idle.take_some(self.now_ms, FORGOTTEN_MAX) else { return Ok(None) };
         keys.retain(|key| {
             let stays = busy(&self.lists[*key as usize]);

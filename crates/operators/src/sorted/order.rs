@@ -7,6 +7,8 @@ use weir_state::rows::PackedRow;
 use weir_state::values::{Data, Form, Values};
 use weir_types::graph::SortColumn;
 
+use crate::encoding::append_sortable_string;
+
 /// The non-key columns of an input row or of a stored row.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum View<'a> {
@@ -254,15 +256,7 @@ impl Order {
                 Form::Word => into.extend(row.word(column.value).map_or(0, unsigned).to_be_bytes()),
                 Form::Float => into.extend(row.float(column.value).map_or(0, float_up).to_be_bytes()),
                 Form::Wide => into.extend((row.wide(column.value).unwrap_or(0) ^ i128::MIN).to_be_bytes()),
-                Form::Bytes => {
-                    // Two zeros end the string, so a zero within it is escaped.
-                    for part in row.bytes(column.value).unwrap_or_default().split(|byte| *byte == 0) {
-                        into.extend_from_slice(part);
-                        into.extend([0, 1]);
-                    }
-                    into.pop();
-                    into.push(0);
-                }
+                Form::Bytes => append_sortable_string(row.bytes(column.value).unwrap_or_default(), into),
             }
             if column.descending {
                 into[start..].iter_mut().for_each(|byte| *byte = !*byte);

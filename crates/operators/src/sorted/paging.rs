@@ -12,7 +12,7 @@ use arrow::datatypes::UInt64Type;
 use hashbrown::HashMap;
 use weir_state::expiry::Expiry;
 use weir_state::rows::RowTable;
-use weir_state::spill::{EagerRows, ITEMIZED_ROWS_MIN, ItemTable, RowLoader, RowOrder};
+use weir_state::spill::{Direction, EagerRows, ITEMIZED_ROWS_MIN, ItemTable, RowLoader, RowOrder, Visit};
 use weir_state::values::Values;
 use weir_types::{Error, Result};
 
@@ -22,6 +22,7 @@ use super::list::Entry;
 use super::order::{Order, View};
 use super::{Identity, Input, ROWS, RowLookup, Sorted};
 use crate::encoding::{Encoded, encoded_fields};
+use crate::paged_rows::{LargeKeys, PagedRows, descriptions};
 
 /// The number of rows below which a gap is not worth its description.
 const GAP_ROWS_MIN: u64 = 32;
@@ -58,8 +59,8 @@ pub(super) struct Paging {
     /// No row of a gap expires before this time.
     expires_ms: i64,
     bytes: usize,
-    /// Whether the last freeze is next. No key may expire then, because its latest row may not have been restored yet.
-    pub(super) is_evicting: bool,
+    /// Whether the latest row of a key may not have been restored yet. No key may expire then.
+    pub(super) has_incomplete_keys: bool,
 }
 
 impl Paging {
@@ -86,15 +87,18 @@ impl Paging {
 
     /// Reads the rows of a gap that have not expired, and loads those for which `is_wanted` returns true.
     fn scan(&self, hash: u64, gap: &Gap, mut is_wanted: impl FnMut(&[u8], i64) -> bool) -> Result<Vec<RecordBatch>> {
-        self.loader.scan(hash, [&gap.first, &gap.last], gap.rows() as usize, |position| {
-            let row = Self::live_row(self.has_ttl, self.now_ms, position);
-            row.is_some_and(|(order_key, expires_ms)| is_wanted(order_key, expires_ms))
-        })
+        self.loader.scan(hash, [&gap.first, &gap.last], Direction::Forward, gap.rows() as usize, |position| {
+            match Self::live_row(self.has_ttl, self.now_ms, position) {
+                Some((order_key, expires_ms)) if is_wanted(order_key, expires_ms) => Visit::Load,
+                _ => Visit::Skip,
+            }
+        })?;
+        self.loader.take_rows()
     }
 
     /// Stops counting the rows that have expired at `now_ms`, and returns their keys.
     pub(super) fn expire(&mut self, now_ms: i64) -> Vec<u32> {
-        self.now_ms = self.now_ms.max(now_ms);
+        self.now_ms = self.loader.expire_until(now_ms);
         let mut keys = Vec::new();
         if self.expires_ms <= self.now_ms {
             self.gaps.retain(|key, gaps| {
@@ -150,16 +154,13 @@ impl Sorted {
 
     /// Adds the keys of the table [`weir_state::spill::OUTLINED_KEYS`] with their gaps, and returns their slots.
     pub(crate) fn restore_gaps(&mut self, batch: &RecordBatch) -> Result<Vec<u32>> {
-        let malformed = || Error::internal("a spilled key has malformed gaps");
+        let malformed = || Error::internal("the operator has no paged rows");
         let keys = batch.columns()[1..=self.plan.keys.len()].iter().map(Values::for_key).collect::<Result<_>>()?;
         let hashes = batch.column(0).as_primitive::<UInt64Type>().values().to_vec();
-        let descriptions =
-            batch.columns().last().and_then(|column| column.as_binary_opt::<i32>()).ok_or_else(malformed)?;
         let paging = self.paging.as_mut().ok_or_else(malformed)?;
         let mut rows = Vec::new();
         let mut restored = Vec::new();
-        for (row, description) in (0..).zip(descriptions) {
-            let description = Description::read(&mut description.unwrap_or_default()).ok_or_else(malformed)?;
+        for (row, description) in (0..).zip(descriptions::<Description>(batch)?) {
             let mut gaps = Gaps::new(description.gaps);
             gaps.expire(paging.now_ms);
             if gaps.rows() > 0 {
@@ -239,10 +240,11 @@ impl Sorted {
             slots.insert(input.hashes[row], key);
             items.push((input.hashes[row], lookup.input_item(input, row)));
         }
-        let batches = loader.look_up(items, |hash, position| {
+        loader.look_up(items, |hash, position| {
             let found = Paging::live_row(*has_ttl, *now_ms, position).zip(gaps.get_mut(&slots[&hash]));
             found.is_some_and(|((order_key, expires_ms), gaps)| gaps.remove_row(order_key, expires_ms))
         })?;
+        let batches = loader.take_rows()?;
         for key in slots.into_values() {
             gaps.entry(key).and_replace_entry_with(|_, gaps| Some(gaps).filter(|gaps| gaps.rows() > 0));
         }
@@ -265,15 +267,8 @@ impl Sorted {
         Ok(())
     }
 
-    /// Returns the keys that are spilled as gaps, and those that cannot be because another key has the same hash.
-    fn large_keys(&self) -> (Vec<u32>, Vec<u32>) {
-        let is_large = |key: &u32| self.lists[*key as usize].len() > ITEMIZED_ROWS_MIN || self.gaps(*key).is_some();
-        let large: Vec<u32> = self.keys.held().filter(is_large).collect();
-        let mut keys_by_hash: HashMap<u64, usize> = large.iter().map(|key| (self.keys.hash(*key), 0)).collect();
-        for key in self.keys.held().take_while(|_| !large.is_empty()) {
-            keys_by_hash.entry(self.keys.hash(key)).and_modify(|count| *count += 1);
-        }
-        large.into_iter().partition(|key| keys_by_hash[&self.keys.hash(*key)] == 1)
+    fn large_keys(&self) -> LargeKeys {
+        LargeKeys::new(&self.keys, |key| self.lists[key as usize].len() > ITEMIZED_ROWS_MIN || self.gaps(key).is_some())
     }
 
     /// Describes a key as it is once its rows in memory are on disk too.
@@ -302,9 +297,8 @@ impl Sorted {
     }
 }
 
-/// The sorted rows of an operator that reads them only through a cursor, so that a key of any size can stay on disk. The runtime
-/// uses this view to spill them.
-pub struct PagedRows<'a> {
+/// The sorted rows of an operator that reads them only through a cursor, so that a key of any size can stay on disk.
+pub(crate) struct SortedRows<'a> {
     pub(crate) sorted: &'a mut Sorted,
     /// Present if the input has changes.
     pub(crate) identity: Option<&'a mut Identity>,
@@ -312,64 +306,51 @@ pub struct PagedRows<'a> {
     pub(crate) counts_values: bool,
 }
 
-impl PagedRows<'_> {
-    /// Describes the state table.
-    pub fn table(&self) -> ItemTable {
+impl PagedRows for SortedRows<'_> {
+    fn tables(&self) -> Vec<ItemTable> {
         let by_identity =
             self.identity.as_ref().map(|identity| RowLookup::new(&self.sorted.plan, identity).item_table(ROWS));
-        let lookup_columns = by_identity.map(|table| table.lookup_columns).unwrap_or_default();
-        ItemTable {
+        vec![ItemTable {
             name: ROWS.to_owned(),
-            lookup_columns,
             do_rows_expire: self.sorted.idle.is_none(),
-            has_equal_rows: false,
-        }
+            is_ordered: true,
+            visited_rows: LOADED_ROWS_MAX as usize,
+            ..by_identity.unwrap_or_default()
+        }]
     }
 
-    /// Lets the first instance of an operator load its spilled rows.
-    pub fn start(self, loader: RowLoader) {
-        self.sorted.paging = Some(Box::new(Paging {
-            loader,
-            gaps: HashMap::new(),
-            counts_values: self.counts_values,
-            has_ttl: self.sorted.rows.lifetime_ms().is_some() && self.sorted.idle.is_none(),
-            now_ms: i64::MIN,
-            expires_ms: i64::MAX,
-            bytes: 0,
-            is_evicting: false,
-        }));
+    fn start(&mut self, loaders: &[RowLoader]) {
+        self.sorted.paging = loaders.first().map(|loader| {
+            Box::new(Paging {
+                loader: loader.clone(),
+                gaps: HashMap::new(),
+                counts_values: self.counts_values,
+                has_ttl: self.sorted.rows.lifetime_ms().is_some() && self.sorted.idle.is_none(),
+                now_ms: loader.expire_until(i64::MIN),
+                expires_ms: i64::MAX,
+                bytes: 0,
+                has_incomplete_keys: false,
+            })
+        });
     }
 
-    /// Loads the keys that can no longer have gaps. The last freeze of an instance must follow.
-    ///
-    /// # Errors
-    /// `IO`.
-    pub fn prepare_eviction(mut self) -> Result<()> {
-        self.sorted.paging.iter_mut().for_each(|paging| paging.is_evicting = true);
+    fn prepare_eviction(&mut self, has_incomplete_keys: bool) -> Result<()> {
+        self.sorted.paging.iter_mut().for_each(|paging| paging.has_incomplete_keys = has_incomplete_keys);
         let no_input = Input::default();
-        for key in self.sorted.large_keys().1 {
+        for key in self.sorted.large_keys().colliding {
             let mut cursor = Cursor::new(self.sorted, self.identity.as_deref_mut(), &no_input, key);
             cursor.load_between(Cut::Start, Cut::End, |_| true)?;
         }
         Ok(())
     }
 
-    /// Describes how the frozen rows are spilled, and hands the loader to the next instance. This one must not be used afterwards.
-    pub fn evict(self, next: PagedRows<'_>) -> Option<EagerRows> {
-        let sorted = self.sorted;
-        let (large_keys, _) = sorted.large_keys();
-        let mut paging = sorted.paging.take()?;
+    fn evict(&mut self) -> Result<Vec<EagerRows>> {
+        let sorted = &mut *self.sorted;
+        let large_keys = sorted.large_keys().described;
+        let Some(mut paging) = sorted.paging.take() else { return Ok(Vec::new()) };
         let describe = |key: u32| (sorted.keys.hash(key), vec![Some(sorted.describe(key, &mut paging).to_bytes())]);
         let bounds = large_keys.into_iter().map(describe).collect();
         let has_ttl = paging.has_ttl;
-        next.sorted.rows.skip_numbers(sorted.rows.next_number());
-        next.sorted.paging = Some(Box::new(Paging {
-            gaps: HashMap::new(),
-            expires_ms: i64::MAX,
-            bytes: 0,
-            is_evicting: false,
-            ..*paging
-        }));
 
         // The table shares its pages with the frozen state, so keeping it costs less than a list of all positions.
         let rows = std::mem::replace(&mut sorted.rows, RowTable::new(&[], &[]));
@@ -383,6 +364,6 @@ impl PagedRows<'_> {
             );
         });
         let order = Some(RowOrder { write_position, has_lookups: self.identity.is_some() });
-        Some(EagerRows { table: ROWS.to_owned(), bounds, order, ..EagerRows::default() })
+        Ok(vec![EagerRows { table: ROWS.to_owned(), bounds, order, ..EagerRows::default() }])
     }
 }

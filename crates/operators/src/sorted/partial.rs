@@ -1,9 +1,9 @@
 //! Helpers for operators that have only some sorted rows of their large spilled keys.
 
-use hashbrown::HashMap;
 use weir_state::spill::{ITEMIZED_ROWS_MIN, ItemStore};
 
 use super::Sorted;
+use crate::paged_rows::LargeKeys;
 use crate::partial_keys::Requests;
 
 /// The index of the sorted rows among the item tables of their operator.
@@ -12,20 +12,10 @@ pub(crate) const ROWS_TABLE: usize = 0;
 impl Sorted {
     /// Returns the keys that may be spilled by item. An outline describes one key, so keys with equal hashes are omitted.
     pub(crate) fn large_or_partial_keys(&self, store: &ItemStore) -> Vec<u32> {
-        let is_candidate = |key: &u32| {
-            self.lists[*key as usize].len() > ITEMIZED_ROWS_MIN || store.outline(self.keys.hash(*key)).is_some()
+        let is_candidate = |key: u32| {
+            self.lists[key as usize].len() > ITEMIZED_ROWS_MIN || store.outline(self.keys.hash(key)).is_some()
         };
-        let mut by_hash: HashMap<u64, u32> =
-            self.keys.held().filter(is_candidate).map(|key| (self.keys.hash(key), key)).collect();
-        if !by_hash.is_empty() {
-            for key in self.keys.held() {
-                let hash = self.keys.hash(key);
-                if by_hash.get(&hash).is_some_and(|other| *other != key) {
-                    by_hash.remove(&hash);
-                }
-            }
-        }
-        by_hash.into_values().collect()
+        LargeKeys::new(&self.keys, is_candidate).described
     }
 
     /// Requests the partial keys that have been idle for their TTL, and returns whether there are any. Their other rows would

@@ -18,7 +18,7 @@ impl PartialKeys for WindowAggregate {
     }
 
     fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        request_values(&self.plan, batch, requests).map(drop)
+        request_values(&self.plan, batch, requests)
     }
 
     fn begin_eviction(&mut self, number: i64) {

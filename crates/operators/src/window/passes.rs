@@ -15,7 +15,7 @@ use super::WindowAggregate;
 use super::snapshot::table_name;
 use crate::aggregate::accumulator::Kind;
 use crate::aggregate::table::GroupTable;
-use crate::scan::{KeyScans, PartialResults, Pass, ScanPurpose};
+use crate::scan::{KeyScans, PartialResults, Pass};
 
 impl WindowAggregate {
     /// Returns whether groups have distinct values, and no aggregate that is as large as they are or depends on their order.
@@ -69,8 +69,8 @@ impl WindowAggregate {
 }
 
 impl KeyScans for WindowAggregate {
-    fn scan_purpose(&self, input: Option<usize>, _table: &str) -> Option<ScanPurpose> {
-        input.is_none().then_some(ScanPurpose::Passes)
+    fn can_scan(&self, input: Option<usize>, _table: &str) -> bool {
+        input.is_none()
     }
 
     fn begin_pass(&mut self, mut pass: Pass) {

@@ -259,7 +259,10 @@ impl<'t> Eviction<'t> {
                     outlines.clear();
                     let has_restored_items = is_restored
                         || marks.changed.is_some_and(|changed| changed.unchanged_items.binary_search(&hash).is_ok());
-                    Outline::write_all(&self.itemize(hash, (is_whole, has_restored_items), stores)?, &mut outlines);
+                    let itemized = self.itemize(hash, (is_whole, has_restored_items), stores)?;
+                    let store_of = |table| stores.iter().find(|(number, _)| *number == table);
+                    let visited_rows = |table| store_of(table).map_or(0, |(_, items)| items.spec().visited_rows);
+                    Outline::write_all(&itemized, visited_rows, &mut outlines);
                 }
                 rows.clear();
                 self.parts.iter_mut().for_each(|part| part.encode(belongs, &mut rows));

@@ -36,10 +36,11 @@ pub(crate) use frozen::Destination;
 pub use frozen::{FrozenSpill, write_spilled};
 pub use items::{
     Bounds, EagerRows, ITEMIZED_ROWS_MIN, IndexEntries, IndexEntry, Item, ItemMerge, ItemStore, ItemTable, LoadCounts,
-    MergedItems, OUTLINED_KEYS, Outline, RowLoader, RowOrder,
+    MergedItems, OUTLINED_KEYS, Outline, RowLoader, RowOrder, Visit, WritePosition,
 };
 pub use map::{MapEntries, SpilledMap};
 pub use merge::{Merge, Merged};
-pub use tables::{Layout, Limits, Loaded, ScanPurpose, ScannedPart, SpilledTables, key_too_large};
+pub use tables::{Layout, Limits, Loaded, ScannedPart, SpilledTables, key_too_large};
 pub use timers::Timer;
 pub use unrestored::{StoredTables, UnrestoredKeys};
+pub use weir_sorted_runs::Direction;

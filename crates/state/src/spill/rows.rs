@@ -112,13 +112,13 @@ impl Table {
         Self { name: self.name.clone(), schema, forms: self.forms[..self.identity].to_vec(), identity: self.identity }
     }
 
-    /// Returns the table [`OUTLINED_KEYS`] for this ordered table.
+    /// Returns the table [`OUTLINED_KEYS`] for this paged table.
     pub(super) fn of_outlined_keys(&self) -> Self {
         let Self { schema, mut forms, identity, .. } = self.of_identities();
         let description = Arc::new(Field::new("description", DataType::Binary, false));
         let fields: Vec<_> = schema.fields().iter().cloned().chain([description]).collect();
         forms.push(Form::Bytes);
-        Self { name: OUTLINED_KEYS.to_owned(), schema: Arc::new(Schema::new(fields)), forms, identity }
+        Self { name: format!("{OUTLINED_KEYS}{}", self.name), schema: Arc::new(Schema::new(fields)), forms, identity }
     }
 }
 

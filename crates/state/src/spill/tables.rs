@@ -36,7 +36,7 @@ use load::KeyReader;
 pub use load::{Loaded, key_too_large};
 use partial::Completions;
 use scan::KeyScan;
-pub use scan::{ScanPurpose, ScannedPart};
+pub use scan::ScannedPart;
 
 /// The false positive rate above which a filter is considered useless.
 const FALSE_POSITIVES_MAX: f64 = 0.25;

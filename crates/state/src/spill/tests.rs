@@ -317,7 +317,7 @@ fn an_oversized_key_is_scanned_once_while_its_parts_are_replaced_and_merged() {
     assert!(tables.has_oversized_entries(hash(1)));
     let mut parts = 0;
     loop {
-        let loaded = tables.scan_part(hash(1), None, ScanPurpose::Passes, limits).unwrap();
+        let loaded = tables.scan_part(hash(1), None, limits).unwrap();
         let is_last = loaded.part.as_ref().unwrap().is_last;
         let mut rows = rows_of(loaded);
         rows.values_mut().for_each(|strings| strings.retain(|string| string.ends_with('7')));

@@ -63,6 +63,15 @@ async fn a_top_n_and_distinct_values_without_a_key_can_exceed_the_memory_budget(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_values_of_a_group_over_changes_can_exceed_the_memory_budget() {
+    // The second row of each key retracts the least and the first value.
+    let query = "SELECT MIN(n) AS least, CHAR_LENGTH(FIRST_VALUE(text)) AS first, CAST(2 * PERCENTILE(n, 0.5) AS BIGINT) AS middle
+        FROM (SELECT k, MAX(n) AS n, MAX(text) AS text FROM numbers GROUP BY k)";
+    let expected = [format!("{KEYS} 2000 {}", 3 * KEYS - 1)];
+    check_with_kill_and_rescale(query, 50 << 20, ["least", "first", "middle"], expected.into_iter()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_a_dimension_meets_all_rows_of_a_key_that_exceeds_the_memory_budget() {
     // All rows have the key 0, for which the other input has a value that changes once.
     let query = format!(
@@ -168,8 +177,8 @@ fn found_rows(cluster: &Cluster, columns: [&str; 3]) -> BTreeMap<String, i64> {
 
 /// Runs a job over `keys` keys, and returns the message and hint of its first error.
 async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
-    // The median needs the values of a key in memory.
-    let query = "SELECT k, COUNT(DISTINCT text) AS texts, PERCENTILE(n, 0.5) AS median FROM numbers GROUP BY k";
+    // A multiset makes a restore need each key as a whole.
+    let query = "SELECT k, COUNT(DISTINCT text) AS texts, CARDINALITY(COLLECT(k)) AS kinds FROM numbers GROUP BY k";
     let job = submit(cluster, keys, 1_000_000, query, &[]);
     let failed = job_until(cluster, &job, "a failure", |detail| !detail.failures.is_empty()).await;
     let error = failed.failures[0].error.clone().expect("an error");

@@ -6,6 +6,7 @@ mod deletions;
 mod existence;
 mod expiring_ranks;
 mod frames;
+mod groups;
 mod leading_rows;
 mod paged;
 mod patterns;

@@ -15,7 +15,7 @@ use weir_state::Since;
 use weir_state::memory::Memory;
 use weir_state::spill::{
     EntryStores, Evicted, FrozenSpill, Item, ItemStore, Layout, Limits, LoadCounts, Loaded, Merged, MergedItems,
-    RowLoader, ScanPurpose, SpilledTables, Timer,
+    RowLoader, SpilledTables, Timer,
 };
 use weir_types::Result;
 use weir_types::key_range::KeyRange;
@@ -31,8 +31,10 @@ const ENTRY_INDEX_SHARE: usize = 8;
 pub(super) struct Disk {
     /// One entry for all tables, or one for each of [`Keyed::input_tables`]. Empty while the tables are lent to a job.
     tables: Vec<SpilledTables>,
-    /// Present if the operator has [`Keyed::paged_rows`].
-    loader: Option<RowLoader>,
+    /// One loader for each table of [`Keyed::paged_rows`].
+    pub(super) loaders: Vec<RowLoader>,
+    /// The number of rows that an input row is expected to load from the ordered tables.
+    pub(super) visited_rows: usize,
     job: Option<Job<(Vec<SpilledTables>, Vec<Loaded>)>>,
     /// The running merge. Its result includes the index of its entry in `tables`.
     merge: Option<Job<(usize, MergeResult)>>,
@@ -99,26 +101,22 @@ impl Disk {
             Some(tables) => tables.into_iter().map(|(table, appends)| layout(Some(table), appends)).collect(),
         };
         let item_tables = operator.partial_keys().map(|operator| operator.item_tables()).unwrap_or_default();
-        let ordered_table = operator.paged_rows().map(|rows| rows.table());
-        let loader = operator.paged_rows().map(|rows| {
-            let loader = RowLoader::default();
-            rows.start(loader.clone());
-            loader
-        });
+        let paged_tables = operator.paged_rows().map(|rows| rows.tables()).unwrap_or_default();
+        let visited_rows = paged_tables.iter().map(|table| table.visited_rows).sum();
+        let loaders: Vec<RowLoader> = paged_tables.into_iter().map(RowLoader::new).collect();
+        operator.paged_rows().iter_mut().for_each(|rows| rows.start(&loaders));
         let tables = layouts.into_iter().map(|layout| {
             let own = item_tables.iter().filter(|table| layout.table.is_none_or(|name| name == table.name));
-            let tables =
-                SpilledTables::new(Arc::clone(&share.space.disk), range, layout).with_item_tables(own.cloned());
-            match ordered_table.clone().zip(loader.clone()) {
-                Some((table, loader)) => tables.with_ordered_table(table, loader),
-                None => tables,
-            }
+            SpilledTables::new(Arc::clone(&share.space.disk), range, layout)
+                .with_item_tables(own.cloned())
+                .with_paged_tables(&loaders)
         });
         let (job, merge, waits_for_merge, alive, summary) = Default::default();
         let entries = EntryStores::new(Arc::clone(&share.space.disk));
         Self {
             tables: tables.collect(),
-            loader,
+            loaders,
+            visited_rows,
             job,
             merge,
             entries,
@@ -144,13 +142,9 @@ impl Disk {
         self.tables.iter_mut().for_each(|tables| tables.end_restore(is_all_evicted));
     }
 
-    pub(super) fn has_ordered_table(&self) -> bool {
-        self.loader.is_some()
-    }
-
     /// Returns what the operator has loaded by itself.
     pub(super) fn load_counts(&self) -> LoadCounts {
-        self.loader.as_ref().map(RowLoader::counts).unwrap_or_default()
+        self.loaders.iter().map(RowLoader::counts).fold(LoadCounts::default(), LoadCounts::plus)
     }
 
     pub(super) fn is_lent(&self) -> bool {
@@ -187,11 +181,6 @@ impl Disk {
         self.tables.iter().enumerate().flat_map(of_group).collect()
     }
 
-    /// See [`SpilledTables::discard_items`].
-    pub(super) fn discard_keys(&mut self, hashes: &[u64]) {
-        self.tables.iter_mut().for_each(|tables| hashes.iter().for_each(|hash| tables.discard_items(*hash)));
-    }
-
     /// Returns the table of a group whose rows are appended.
     pub(super) fn appended_table(&self, group: usize) -> ScannedTable {
         ScannedTable { name: self.tables[group].layout().table.unwrap_or_default().to_owned(), group, store: None }
@@ -225,11 +214,11 @@ impl Disk {
     }
 
     /// Starts loading the next part of a key. See [`SpilledTables::scan_part`].
-    pub(super) fn scan_part(&mut self, share: &Share, hash: u64, table: &ScannedTable, purpose: ScanPurpose) {
+    pub(super) fn scan_part(&mut self, share: &Share, hash: u64, table: &ScannedTable) {
         let ScannedTable { group, store, .. } = *table;
         self.start(share, move |tables, limits| {
             let mut loaded = vec![Loaded::default(); tables.len()];
-            loaded[group] = tables[group].scan_part(hash, store, purpose, limits)?;
+            loaded[group] = tables[group].scan_part(hash, store, limits)?;
             Ok(loaded)
         });
     }

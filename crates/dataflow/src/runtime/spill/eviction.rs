@@ -1,6 +1,6 @@
 //! Hands the state of an operator instance to the disk, and replaces the instance with an empty one.
 
-use weir_operators::operator::{Keyed, Operator, PagedRows, Progress};
+use weir_operators::operator::{Keyed, Operator, Progress};
 use weir_state::Since;
 use weir_state::memory::uncounted;
 use weir_state::spill::{Evicted, Timer};
@@ -31,7 +31,8 @@ impl Spilling {
 
     /// Replaces the operator with an empty instance, and returns the state that the caller must write to disk.
     pub(super) fn replace_instance(&mut self, seen_until_ms: i64) -> Result<Evicted> {
-        self.operator.paged_rows().map_or(Ok(()), PagedRows::prepare_eviction)?;
+        let has_incomplete_keys = !self.split_keys.hashes().is_empty();
+        self.operator.paged_rows().map_or(Ok(()), |mut rows| rows.prepare_eviction(has_incomplete_keys))?;
         let mut timers = Vec::new();
         if let Some(earliest_ms) = seen_until_ms.checked_add(1) {
             let mut add = |hash, due_ms: i64| timers.push(Timer { due_ms: due_ms.max(earliest_ms), hash });
@@ -59,9 +60,8 @@ impl Spilling {
         let eager = evicted.partial_keys().map(|evicted| evicted.eager_rows(&self.disk.item_stores()));
         let mut eager = eager.transpose()?.unwrap_or_default();
         continue_numbers(evicted.as_mut(), self.operator.as_mut());
-        eager.extend(
-            evicted.paged_rows().zip(self.operator.paged_rows()).and_then(|(evicted, next)| evicted.evict(next)),
-        );
+        eager.extend(evicted.paged_rows().map_or(Ok(Vec::new()), |mut rows| rows.evict())?);
+        self.operator.paged_rows().iter_mut().for_each(|rows| rows.start(&self.disk.loaders));
         if !self.disk.entries.is_empty() {
             self.operator.use_entry_stores(&mut self.disk.entries)?;
         }

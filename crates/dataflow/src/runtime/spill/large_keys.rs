@@ -148,7 +148,8 @@ impl Spilling {
         let summary = &self.disk.summary;
         let loads_large_keys = (summary.has_items || summary.largest_key_bytes >= LARGE_KEY_BYTES)
             && self.loaded_key_bytes.iter().any(|bytes| *bytes >= LOADED_KEY_BYTES_MIN);
-        let has_large_keys = loads_large_keys || self.loads_eager_rows || self.disk.load_counts().row_bytes > 0;
+        let loads_ranges = self.disk.visited_rows > 0 && self.disk.load_counts().row_bytes > 0;
+        let has_large_keys = loads_large_keys || self.loads_eager_rows || loads_ranges;
         let has_benefit = self.reordering.is_allowed
             || self.operator.reports_origins()
             || self.operator.timing() == Timing::EventTime;

@@ -70,8 +70,8 @@ use waiting_keys::WaitingKeys;
 const LOOK_INTERVAL_MS: i64 = 1000;
 /// The assumed maximum ratio of state's size in memory to its size on disk. It is rarely exceeded.
 const EXPANSION: u64 = 8;
-/// The number of input rows after which memory is checked again, if each of them can make the operator load further rows.
-const PAGED_ROWS_MAX: usize = 1024;
+/// The number of paged rows that an operator may be expected to load before memory is checked again.
+const PAGED_ROWS_MAX: usize = 128 << 10;
 
 /// A factory for empty instances of a keyed operator.
 pub type Make = Box<dyn Fn() -> Result<Box<dyn Keyed>>>;
@@ -106,8 +106,6 @@ pub struct Spilling {
     scan: Option<Scan>,
     /// The passes that the rows need which [`Spilling::fetch`] has accepted last.
     planned_scan: Option<KeyScan>,
-    /// The keys that have been refilled for the rows that are being fetched.
-    refilled_keys: Vec<KeyScan>,
     /// The partial keys of which the operator has all rows that the sweep needs.
     prepared_keys: HashSet<u64>,
     pacer: SweepPacer,
@@ -166,7 +164,6 @@ impl Spilling {
             sweep: None,
             scan: None,
             planned_scan: None,
-            refilled_keys: Vec::new(),
             prepared_keys: HashSet::new(),
             pacer: SweepPacer::Ready,
             swept_ms: i64::MIN,
@@ -265,8 +262,8 @@ impl Spilling {
             return Ok(batch.len());
         }
         // The keys of a whole mini-batch need not fit in memory.
-        let may_load_rows = self.disk.has_ordered_table() && self.disk.summary.has_partial_keys;
-        let rows_max = if may_load_rows { PAGED_ROWS_MAX } else { 2 * BatchLimits::default().rows };
+        let visited_rows = if self.disk.summary.has_partial_keys { self.disk.visited_rows } else { 0 };
+        let rows_max = (PAGED_ROWS_MAX / visited_rows.max(1)).clamp(1, 2 * BatchLimits::default().rows);
         self.hash_rows(input, batch, batch.cut_within(rows_max))?;
         if let Some(restoring) = &mut self.restoring {
             let ready = restoring.fetch(&self.hashes);
@@ -278,7 +275,7 @@ impl Spilling {
         }
         let ready = self.fetch_spilled(input, batch, passed)?;
         let appends = self.hashes.first().filter(|_| ready == 0 && self.scan.is_none());
-        let scan = appends.and_then(|&hash| Some(KeyScan::in_passes(hash, self.disk.oversized_appends(input, hash)?)));
+        let scan = appends.and_then(|&hash| Some(KeyScan { hash, table: self.disk.oversized_appends(input, hash)? }));
         Ok(scan.map_or(ready, |scan| self.plan_scan(scan)))
     }
 
@@ -474,7 +471,6 @@ impl Operator for Spilling {
     fn process_input(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
         self.is_used = true;
         self.fetched = Fetched::Nothing;
-        self.refilled_keys.clear();
         self.progress.lookups += if self.disk.is_empty() { 0 } else { batch.len() as u64 };
         let is_paused = self.pacer.pause_end_ms().is_some();
         let uses_large_key = self.has_first_rows_of_large_key(input, &batch)?;

@@ -16,12 +16,7 @@ impl Spilling {
     /// Returns the number of leading rows for which the operator has all rows that it needs of their partial keys, or
     /// starts loading the missing ones and returns 0. `self.hashes` must start with the key hashes of the batch.
     pub(super) fn fetch_items(&mut self, input: usize, batch: &Batch, passed: Watermark) -> Result<usize> {
-        let LackingRows { mut items, mut keys, discarded } = self.lacking_rows(input, batch, passed)?;
-        if !discarded.is_empty() {
-            self.disk.discard_keys(&discarded);
-            return self.fetch_items(input, batch, passed);
-        }
-
+        let LackingRows { mut items, mut keys } = self.lacking_rows(input, batch, passed)?;
         let with_items = first_row(&items, batch).unwrap_or(batch.len());
         if with_items == 0 || (!items.is_empty() && self.fetched < Fetched::ItemsOfRows) {
             self.fetched = self.fetched.max(Fetched::ItemsOfRows);
@@ -37,7 +32,6 @@ impl Spilling {
         let mut scanned = self.scanned_keys(Some(input), &keys);
         if ready == 0
             && let Some(scan) = keys.first().and_then(|first| scanned.remove(first))
-            && !self.has_refilled(&scan)
         {
             return Ok(self.plan_scan(scan));
         }
@@ -60,35 +54,19 @@ impl Spilling {
     }
 
     /// Returns the eager rows that the operator lacks of the partial keys with these hashes.
-    pub(super) fn lacking_eager_rows(&self, hashes: &[u64]) -> LackingRows {
+    fn lacking_eager_rows(&self, hashes: &[u64]) -> LackingRows {
         let stores = self.disk.item_stores();
         let mut requests = Requests::new(&stores, hashes, Watermark::MIN);
         (0..stores.len()).for_each(|table| drop(requests.partial_rows(table)));
         requests.finish()
     }
 
-    /// Returns the rows that the operator lacks to advance to `until_ms`, after discarding those that it no longer needs.
+    /// Returns the rows that an operator with waiting rows lacks to advance to `until_ms`.
     pub(super) fn lacking_due_rows(&mut self, until_ms: i64) -> Result<LackingRows> {
-        if !self.disk.summary.has_partial_keys {
+        let may_request_rows = self.operator.waiting_rows().is_some() && self.operator.partial_keys().is_some();
+        if !self.disk.summary.has_partial_keys || !may_request_rows {
             return Ok(LackingRows::default());
         }
-        let lacking = if self.operator.waiting_rows().is_some() {
-            self.lacking_waiting_rows(until_ms)?
-        } else {
-            let stores = self.disk.item_stores();
-            let mut requests = Requests::new(&stores, &[], Watermark::MIN);
-            self.operator.request_removals(until_ms, &mut requests)?;
-            requests.finish()
-        };
-        if lacking.discarded.is_empty() {
-            return Ok(lacking);
-        }
-        self.disk.discard_keys(&lacking.discarded);
-        self.lacking_due_rows(until_ms)
-    }
-
-    /// The part of [`Spilling::lacking_due_rows`] for an operator with waiting rows.
-    fn lacking_waiting_rows(&mut self, until_ms: i64) -> Result<LackingRows> {
         let stores = self.disk.item_stores();
         let partial = stores.iter().flat_map(|store| store.outlines()).map(|(hash, _)| hash);
         let hashes: HashSet<u64> = partial.filter(|hash| !self.prepared_keys.contains(hash)).collect();
@@ -99,7 +77,7 @@ impl Spilling {
         {
             lacking = operator.request_due_rows(until_ms, &hashes, &stores)?;
         }
-        if lacking.items.is_empty() && lacking.keys.is_empty() && lacking.discarded.is_empty() {
+        if lacking.items.is_empty() && lacking.keys.is_empty() {
             self.prepared_keys.extend(hashes);
         }
         Ok(lacking)

@@ -163,8 +163,6 @@ impl Spilling {
             // A key that ends soon is not worth an eviction of its own.
             if self.must_spill() && keys.bytes >= self.share.limits(1).load as u64 {
                 self.restored_from.clone().map_or(Ok(()), |horizon| self.adopt_horizon(horizon))?;
-                // An incomplete key must not expire, because its other rows need it.
-                self.operator.partial_keys().into_iter().for_each(|operator| operator.set_has_partial_keys(true));
                 self.split_keys.hashes.sort_unstable();
                 self.split_keys.hashes.dedup();
                 self.split_keys.are_evicted = true;

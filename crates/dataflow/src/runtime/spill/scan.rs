@@ -1,11 +1,9 @@
 //! Drives the [scan](weir_operators::scan) of a key that the operator needs as a whole, but that does not fit in memory.
 //!
 //! ```text
-//! Emptying ──the instance is evicted──▶ LoadingKey ──▶ LoadingPart ──▶ Starting ──▶ Working ──the part is evicted──▶ LoadingKey
+//! Emptying ──the instance is evicted──▶ LoadingKey ──a part is loaded──▶ Starting ──▶ Working ──the part is evicted──▶ LoadingKey
 //!                                       LoadingKey ──no part is left──▶ Starting ──▶ Working ──▶ the scan has ended
 //! ```
-//!
-//! A refill evicts each part as soon as it is loaded, and has no final pass.
 //!
 //! Invariants:
 //!
@@ -16,7 +14,7 @@ use hashbrown::HashMap;
 use weir_operators::element::{Batch, Watermark};
 use weir_operators::operator::{Collector, Keyed, Progress};
 use weir_operators::partial_keys::LackingRows;
-use weir_operators::scan::{KeyScans, PartialResults, Pass, ScanPurpose, TablePart};
+use weir_operators::scan::{KeyScans, PartialResults, Pass, TablePart};
 use weir_state::Since;
 use weir_state::memory::uncounted;
 use weir_state::spill::{Loaded, ScannedPart, Timer};
@@ -31,15 +29,8 @@ use super::sweep::Sweep;
 /// The need to scan one table of a key.
 #[derive(Clone, Debug)]
 pub(super) struct KeyScan {
-    hash: u64,
-    table: ScannedTable,
-    purpose: ScanPurpose,
-}
-
-impl KeyScan {
-    pub(super) fn in_passes(hash: u64, table: ScannedTable) -> Self {
-        Self { hash, table, purpose: ScanPurpose::Passes }
-    }
+    pub(super) hash: u64,
+    pub(super) table: ScannedTable,
 }
 
 /// A scan that is in progress.
@@ -73,7 +64,6 @@ impl Scan {
 /// The work of each instance.
 #[derive(Clone)]
 enum Work {
-    Refill,
     Rows { input: usize, batch: Batch, passed: Watermark },
     Timers(Sweep),
 }
@@ -82,7 +72,6 @@ enum Work {
 enum Step {
     Emptying,
     LoadingKey,
-    LoadingPart,
     Starting,
     Working,
 }
@@ -98,24 +87,13 @@ impl Spilling {
         let Some(operator) = self.operator.key_scans().filter(|_| !keys.is_empty()) else { return HashMap::new() };
         let scan_of = |(index, hash): (usize, u64)| {
             let table = self.disk.item_table(index);
-            let purpose = operator.scan_purpose(input, &table.name)?;
-            Some(((index, hash), KeyScan { hash, table, purpose }))
+            operator.can_scan(input, &table.name).then_some(((index, hash), KeyScan { hash, table }))
         };
         self.disk.oversized_items(&self.share, keys.iter().copied()).into_iter().filter_map(scan_of).collect()
     }
 
-    /// Returns whether a refill has run since the last row was processed. It would not help the next row a second time.
-    pub(super) fn has_refilled(&self, scan: &KeyScan) -> bool {
-        self.refilled_keys.iter().any(|key| key.hash == scan.hash && key.table.name == scan.table.name)
-    }
-
     /// Arranges the scan that the first row or update of a batch needs, and returns the number of rows that can be delivered.
     pub(super) fn plan_scan(&mut self, scan: KeyScan) -> usize {
-        if scan.purpose == ScanPurpose::Refill {
-            self.start_scan(scan.hash, vec![scan.table.clone()], Work::Refill);
-            self.refilled_keys.push(scan);
-            return 0;
-        }
         match self.hashes.iter().take_while(|hash| **hash == scan.hash).count() {
             // The first half of the update has another key.
             0 => 1,
@@ -171,7 +149,7 @@ impl Spilling {
 
     /// Passes a batch to the operator, or starts the passes that it needs.
     pub(super) fn process_or_scan(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Progress> {
-        let Some(KeyScan { hash, table, .. }) = self.planned_scan.take() else {
+        let Some(KeyScan { hash, table }) = self.planned_scan.take() else {
             return self.operator.process_input(input, batch, out);
         };
         self.start_scan(hash, vec![table], Work::Rows { input, batch, passed: out.passed() });
@@ -193,8 +171,6 @@ impl Spilling {
             Step::Emptying if self.is_used => self.evict(self.swept_ms).map(|()| Some(step))?,
             Step::Emptying => Some(Step::LoadingKey),
             Step::LoadingKey => self.load_scanned_key()?,
-            Step::LoadingPart if matches!(self.running_scan()?.work, Work::Refill) => self.evict_part()?,
-            Step::LoadingPart => Some(Step::Starting),
             Step::Starting | Step::Working => self.work_on_scan(out)?,
         };
         self.count();
@@ -216,7 +192,6 @@ impl Spilling {
         let Scan { hash, work, .. } = self.running_scan()?;
         let hash = *hash;
         match work.clone() {
-            Work::Refill => Ok(self.lacking_eager_rows(&[hash])),
             Work::Timers(_) => Ok(LackingRows::default()),
             Work::Rows { input, batch, passed } => {
                 self.hashes.clear();
@@ -224,7 +199,7 @@ impl Spilling {
                 let mut lacking = self.lacking_rows(input, &batch, passed)?;
                 let operator = scans_of(self.operator.as_mut())?;
                 let stores = self.disk.item_stores();
-                lacking.keys.retain(|key| operator.scan_purpose(Some(input), &stores[key.table].spec().name).is_none());
+                lacking.keys.retain(|key| !operator.can_scan(Some(input), &stores[key.table].spec().name));
                 Ok(lacking)
             }
         }
@@ -236,7 +211,7 @@ impl Spilling {
         if !self.disk.fetch_unappended(&self.share, &[hash]) {
             return Ok(Some(Step::LoadingKey));
         }
-        let LackingRows { items, keys, .. } = self.lacking_shared_rows()?;
+        let LackingRows { items, keys } = self.lacking_shared_rows()?;
         if !items.is_empty() {
             self.disk.fetch_items(&self.share, &items);
             return Ok(Some(Step::LoadingKey));
@@ -245,11 +220,10 @@ impl Spilling {
             self.disk.complete_keys(&self.share, keys.iter().map(|key| (key.table, key.hash)));
             return Ok(Some(Step::LoadingKey));
         }
-        let Scan { tables, work, .. } = self.running_scan()?;
-        let purpose = if matches!(work, Work::Refill) { ScanPurpose::Refill } else { ScanPurpose::Passes };
-        let Some(table) = tables.last().cloned() else { return Ok(Some(Step::Starting)) };
-        self.disk.scan_part(&self.share, hash, &table, purpose);
-        Ok(Some(Step::LoadingPart))
+        if let Some(table) = self.running_scan()?.tables.last().cloned() {
+            self.disk.scan_part(&self.share, hash, &table);
+        }
+        Ok(Some(Step::Starting))
     }
 
     /// Performs one step of a pass, and returns the next step of the scan.
@@ -263,7 +237,6 @@ impl Spilling {
             self.is_used = true;
         }
         let progress = match &scan.work {
-            Work::Refill => Progress::Done,
             Work::Rows { input, batch, .. } if is_starting => operator.process_input(*input, batch.clone(), out)?,
             Work::Rows { .. } => operator.resume(out)?,
             Work::Timers(sweep) => sweep.fire(operator, out)?,
@@ -275,23 +248,12 @@ impl Spilling {
         if scan.part.is_none() {
             return Ok(None);
         }
-        self.evict_part()
-    }
-
-    /// Starts writing the instance's part to disk, and returns the next step.
-    fn evict_part(&mut self) -> Result<Option<Step>> {
-        let is_refill = matches!(self.running_scan()?.work, Work::Refill);
-        if is_refill {
-            self.evict(self.swept_ms)?
-        } else {
-            self.evict_changed_part()?
-        }
+        self.evict_changed_part()?;
         let scan = self.running_scan()?;
-        scan.shared_rows.clear();
         if scan.part.take().is_none_or(|part| part.is_last) {
             scan.tables.pop();
         }
-        Ok((!is_refill || !scan.tables.is_empty()).then_some(Step::LoadingKey))
+        Ok(Some(Step::LoadingKey))
     }
 
     /// Starts writing the scanned table as the pass has left it, and the other tables as they were loaded.

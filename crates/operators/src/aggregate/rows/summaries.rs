@@ -3,14 +3,19 @@
 
 use arrow::array::ArrayRef;
 use hashbrown::HashMap;
+use weir_state::spill::Direction;
 use weir_types::{Error, Result};
 
 use super::Rows;
-use crate::aggregate::bands::{Bands, Forecast};
+use crate::aggregate::bands::Bands;
 use crate::aggregate::summary::{Sample, Summarizer, SummaryColumn};
 
 /// The size per fraction from which a list has bands.
 const BANDED_BYTES_MIN: usize = 1 << 10;
+
+/// A function that passes the spilled samples of a list to a callback until that returns false. It starts at a value, and continues in
+/// a direction.
+pub(crate) type ScanSamples<'a> = &'a dyn Fn(i64, Direction, &mut dyn FnMut(Sample) -> bool) -> Result<()>;
 
 /// The state from which the summaries of one call are computed.
 #[derive(Debug)]
@@ -68,7 +73,7 @@ impl Rows {
         self.summaries.as_ref().map(|summaries| &summaries.summarizer)
     }
 
-    fn samples(&self, summaries: &Summaries, slots: &[u32]) -> Result<Vec<Sample>> {
+    pub(super) fn samples(&self, summaries: &Summaries, slots: &[u32]) -> Result<Vec<Sample>> {
         summaries.summarizer.samples(&self.column_of(slots, summaries.summarizer.element_type())?)
     }
 
@@ -115,6 +120,35 @@ impl Rows {
         Ok(())
     }
 
+    /// Updates the bands of a group that has further values on disk. Call this before [`Rows::renew_summaries`].
+    pub(crate) fn renew_partial_summary(&mut self, group: u32, scan: ScanSamples<'_>) -> Result<()> {
+        let Some(mut summaries) = self.summaries.take() else { return Ok(()) };
+        let renewed = self.apply_changes(&mut summaries).and_then(|()| self.move_bands(&mut summaries, group, scan));
+        self.summaries = Some(summaries);
+        renewed
+    }
+
+    fn move_bands(&self, summaries: &mut Summaries, group: u32, scan: ScanSamples<'_>) -> Result<()> {
+        let mut bands = summaries.take(group);
+        let fractions = &summaries.summarizer.fractions;
+        if !bands.as_mut().is_some_and(|bands| bands.refresh(fractions)) {
+            let mut in_memory = self.samples(summaries, &Vec::from_iter(self.lists.of(group)))?;
+            Sample::sort(&mut in_memory);
+            let bands = match &mut bands {
+                Some(bands) => bands,
+                none => none.insert(Bands::before_values(total_weight(&in_memory, scan)?, fractions)),
+            };
+            bands.follow(fractions, |value, direction, count| {
+                nearest_samples(&in_memory, scan, value, direction, count)
+            })?;
+            if !bands.refresh(fractions) {
+                return Err(Error::internal("the spilled values of a percentile differ from their description"));
+            }
+        }
+        bands.into_iter().for_each(|bands| summaries.put(group, bands));
+        Ok(())
+    }
+
     /// Returns the summaries of `groups`, or `None` if the results are lists.
     pub(crate) fn summary_column(&self, groups: impl Iterator<Item = u32>) -> Result<Option<ArrayRef>> {
         let Some(summaries) = &self.summaries else { return Ok(None) };
@@ -139,17 +173,46 @@ impl Rows {
         column.finish().map(Some)
     }
 
-    /// Returns the bands of a group in the form that [`Rows::forecast`] accepts, if the group has any.
-    pub(crate) fn encoded_bands(&self, group: u32) -> Option<Vec<u8>> {
-        self.summaries.as_ref()?.by_group.get(&group).map(Bands::encode)
+    /// Removes the bands of a group whose values are being spilled, and returns them if it has any.
+    pub(crate) fn take_bands(&mut self, group: u32) -> Option<Bands> {
+        let summaries = self.summaries.as_mut()?;
+        Some(summaries.take(group)?.into_spilled(&summaries.summarizer.fractions))
     }
 
-    /// Starts a forecast for a group whose values are spilled. If it has no bands yet, it gets the `encoded` ones.
-    pub(crate) fn forecast(&mut self, group: u32, encoded: &[u8]) -> Option<Forecast> {
-        let summaries = self.summaries.as_mut()?;
-        let bands = summaries.take(group).or_else(|| Bands::decode(encoded, &summaries.summarizer.fractions))?;
-        let forecast = bands.forecast(&summaries.summarizer.fractions);
-        summaries.put(group, bands);
-        Some(forecast)
+    /// Gives a group the result of [`Rows::take_bands`].
+    pub(crate) fn restore_bands(&mut self, group: u32, bands: Bands) {
+        if let Some(summaries) = &mut self.summaries {
+            summaries.put(group, bands);
+        }
     }
+}
+
+fn total_weight(in_memory: &[Sample], scan: ScanSamples<'_>) -> Result<i128> {
+    let mut total = in_memory.iter().map(|sample| sample.weight).sum();
+    scan(i64::MIN, Direction::Forward, &mut |sample| {
+        total += sample.weight;
+        true
+    })?;
+    Ok(total)
+}
+
+/// Like [`Sample::nearest`], for the sorted samples in memory together with those on disk.
+fn nearest_samples(
+    in_memory: &[Sample],
+    scan: ScanSamples<'_>,
+    value: i64,
+    direction: Direction,
+    count: usize,
+) -> Result<Vec<Sample>> {
+    let mut samples: Vec<Sample> = Vec::new();
+    scan(value, direction, &mut |sample| {
+        match samples.last_mut().filter(|last| last.value == sample.value) {
+            Some(last) => last.weight += sample.weight,
+            None => samples.extend(Some(sample).filter(|sample| sample.weight > 0)),
+        }
+        samples.len() <= count
+    })?;
+    samples.extend(Sample::nearest(in_memory, value, direction, count));
+    Sample::sort(&mut samples);
+    Ok(Sample::nearest(&samples, value, direction, count))
 }

@@ -1,16 +1,11 @@
 //! Requests the parts of large spilled keys that rows need when they enter their frames: on arrival in processing time, and with
 //! the watermark in event time.
 //!
-//! Sliding frames leave a [gap](super::super::gaps) on disk. Cumulative frames leave the values of their aggregates there, as a
-//! `GROUP BY` does.
+//! The other rows of a sliding frame stay on disk as a [gap](super::super::gaps).
 
-use std::sync::Arc;
-
-use arrow::array::RecordBatch;
 use hashbrown::{HashMap, HashSet};
 use weir_state::spill::{EagerRows, ItemStore, ItemTable, Outline};
-use weir_state::values::Values;
-use weir_types::{Error, Result};
+use weir_types::Result;
 
 use super::Ordered;
 use crate::element::{Batch, Watermark};
@@ -18,7 +13,7 @@ use crate::operator::Progress;
 use crate::over::gaps::lacks_gap;
 use crate::over::spilled_values::ValueArguments;
 use crate::partial_keys::{LackingRows, PartialKeys, Requests};
-use crate::sorted::{Input, Picked, ROWS, ROWS_TABLE};
+use crate::sorted::{Input, ROWS, ROWS_TABLE};
 
 /// The rows of some keys that a watermark releases, key after key.
 #[derive(Default)]
@@ -31,8 +26,7 @@ struct DueRows {
 
 impl Ordered {
     pub(super) fn can_have_partial_keys(&self) -> bool {
-        let slides = self.running.is_some() && !self.only_sorts;
-        self.time_key.is_none() && (slides || self.totals.is_some())
+        self.time_key.is_none() && self.running.is_some() && !self.only_sorts
     }
 
     /// Requests the rows that a batch in processing time needs of sliding frames.
@@ -70,22 +64,13 @@ impl Ordered {
         let mut due = DueRows::default();
         for key in keys {
             let list = &self.sorted.lists[key as usize];
-            // Cumulative frames keep no emitted rows.
-            let emitted = if self.totals.is_some() { 0 } else { self.emitted_rows(key) };
+            let emitted = self.emitted_rows(key);
             let rows = list.iter_from(list.spot(emitted)).take_while(|entry| entry.lead <= lead);
             due.slots.extend(rows.map(|entry| entry.row));
             due.keys.push((key, emitted, due.slots.len() - due.hashes.len()));
             due.hashes.resize(due.slots.len(), self.sorted.keys.hash(key));
         }
         due
-    }
-
-    fn stored_batch(&self, rows: &[u32]) -> Result<Batch> {
-        let plan = &self.sorted.plan;
-        let picked = Picked { plan, input: &Input::default(), kept: (&self.sorted.keys, &self.sorted.rows), rows };
-        let rows = RecordBatch::try_new(Arc::clone(&plan.input), picked.columns()?);
-        rows.map(Batch::inserts)
-            .map_err(|error| Error::internal("rows do not fit the schema").with_detail(error.to_string()))
     }
 
     /// Requests the rows that sliding frames need to reach the sort prefix `lead`.
@@ -112,18 +97,10 @@ impl Ordered {
 
 impl PartialKeys for Ordered {
     fn item_tables(&self) -> Vec<ItemTable> {
-        let of_rows = || vec![ItemTable { name: ROWS.to_owned(), ..ItemTable::default() }];
-        self.totals.as_ref().map_or_else(of_rows, PartialKeys::item_tables)
+        vec![ItemTable { name: ROWS.to_owned(), ..ItemTable::default() }]
     }
 
-    fn request_rows(&mut self, input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
-        if let Some(totals) = &mut self.totals {
-            if self.event_time.is_none() {
-                return totals.request_rows(input, batch, requests);
-            }
-            let waits = |hash, keys: &[Values], row| self.sorted.has_rows(hash, keys, row);
-            return totals.expire_complete_groups(requests, waits).map(drop);
-        }
+    fn request_rows(&mut self, _input: usize, batch: &Batch, requests: &mut Requests<'_>) -> Result<()> {
         if self.sorted.request_idle_partial_keys(requests) {
             return Ok(());
         }
@@ -146,40 +123,25 @@ impl PartialKeys for Ordered {
         let lead = time.last_lead(until_ms);
         let due = self.due_rows(time.due_keys(until_ms, |key| hashes.contains(&self.sorted.keys.hash(key))), lead);
         let mut requests = Requests::new(stores, &due.hashes, Watermark::MIN);
-        if self.totals.is_none() {
-            let without_gap = hashes.iter().filter(|hash| stores[ROWS_TABLE].outline(**hash).is_some_and(lacks_gap));
-            without_gap.for_each(|hash| requests.all_rows(ROWS_TABLE, 0, *hash));
-            self.request_for_due_rows(&due, lead, &mut requests)?;
-        } else if !due.slots.is_empty() {
-            let batch = self.stored_batch(&due.slots)?;
-            self.totals.as_mut().map(|totals| totals.request_group_values(&batch, &mut requests)).transpose()?;
-        }
+        let without_gap = hashes.iter().filter(|hash| stores[ROWS_TABLE].outline(**hash).is_some_and(lacks_gap));
+        without_gap.for_each(|hash| requests.all_rows(ROWS_TABLE, 0, *hash));
+        self.request_for_due_rows(&due, lead, &mut requests)?;
         Ok(requests.finish())
     }
 
     fn timer_of(&self, outline: &Outline) -> Option<i64> {
-        (self.totals.is_none() && lacks_gap(outline)).then_some(i64::MIN)
+        lacks_gap(outline).then_some(i64::MIN)
     }
 
     fn prepare_eviction(&mut self, stores: &[&ItemStore]) -> Result<Progress> {
-        if self.totals.is_some() { Ok(Progress::Done) } else { self.rebuild_accumulators(stores[ROWS_TABLE]) }
-    }
-
-    fn begin_eviction(&mut self, number: i64) {
-        self.totals.iter_mut().for_each(|totals| totals.begin_eviction(number));
+        self.rebuild_accumulators(stores[ROWS_TABLE])
     }
 
     fn eager_rows(&mut self, stores: &[&ItemStore]) -> Result<Vec<EagerRows>> {
-        match &mut self.totals {
-            Some(totals) => totals.eager_rows(stores),
-            None => Ok(vec![self.rows_around_gaps(stores[ROWS_TABLE])?]),
-        }
+        Ok(vec![self.rows_around_gaps(stores[ROWS_TABLE])?])
     }
 
     fn set_has_partial_keys(&mut self, has_partial_keys: bool) {
-        match &mut self.totals {
-            Some(totals) => totals.set_has_partial_keys(has_partial_keys),
-            None => self.is_expiry_paused = has_partial_keys,
-        }
+        self.is_expiry_paused = has_partial_keys;
     }
 }

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use hashbrown::{HashMap, HashSet};
+use hashbrown::HashMap;
 use weir_types::{Error, Result};
 
 use super::index::LoadedIndex;
@@ -75,8 +75,7 @@ impl<'s> ItemEviction<'s> {
             loaded = loader.reset();
         }
         loaded.keep_first_versions();
-        store.loaded = HashSet::new();
-        store.rewind_divided();
+        store.received.rewind();
         store.loaded_index = LoadedIndex::default();
         let indexes = eager.iter().flat_map(|eager| eager.index.values());
         let entries: usize = indexes.map(|entries| entries.iter().count()).sum();
@@ -159,10 +158,12 @@ impl<'s> ItemEviction<'s> {
         outline: &mut Outline,
     ) -> Result<()> {
         let record = Record::new(Address { hash, item }, Stamp::default(), identity, Change::Row(values));
+        if self.store.is_paged() {
+            identity.clone_into(&mut outline.sample);
+        }
         let Some(order) = self.eager.as_ref().and_then(|eager| eager.order.as_ref()) else {
             return self.add_record(record, outline);
         };
-        identity.clone_into(&mut outline.sample);
         let mut key = std::mem::take(&mut self.position);
         key.clear();
         (order.write_position)(slot, &mut key);

@@ -4,8 +4,8 @@
 //! key with many rows in an [`ItemTable`] is evicted, those rows go to the table's [`ItemStore`], and the key's entry in
 //! the [ordinary runs](super::key_run) has only their [`Outline`]. Loading that entry makes the key *partial*: the operator
 //! has the other tables of the key, and asks for items as it needs them. It can also ask for all remaining rows, which
-//! *completes* the key. The rows of an *ordered* table are not requested in advance: the operator [loads](loader) them itself.
-//! A key that is too large to be completed is [scanned](scan), and an item with many equal rows is [divided].
+//! *completes* the key. The rows of a *paged* table are not requested in advance: the operator [loads](loader) them itself.
+//! A key that is too large to be completed is [scanned](scan), and an item with many equal rows is [divided](received).
 //!
 //! Invariants:
 //!
@@ -13,12 +13,12 @@
 //! - An eviction writes only the differences between the loaded items and the operator's rows, unless the key is
 //!   complete. It then invalidates all earlier records of the key.
 
-mod divided;
 mod eviction;
 mod index;
 mod loader;
 mod merge;
 mod outline;
+mod received;
 mod records;
 mod run;
 mod scan;
@@ -32,16 +32,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::rows::Table;
 use super::run::{SpillRun, Stamp};
 use crate::tables::keys::KeyValue;
-use divided::ItemSizes;
 pub(super) use eviction::ItemEviction;
 use index::LoadedIndex;
 pub use index::{IndexEntries, IndexEntry};
-pub use loader::{LoadCounts, OUTLINED_KEYS, RowLoader, RowOrder};
+pub use loader::{LoadCounts, OUTLINED_KEYS, RowLoader, RowOrder, Visit, WritePosition};
 pub use merge::{ItemMerge, MergedItems};
 pub use outline::{Bounds, Outline};
 pub(super) use outline::{OutlinedBytes, read_outlines};
+use received::{ITEM_RECORDS_MAX, ReceivedItems};
 use records::Records;
-use run::find_records;
 pub(super) use run::{Address, Change, ItemReader, Record};
 pub(super) use scan::ItemScan;
 
@@ -96,6 +95,10 @@ pub struct ItemTable {
     /// Whether any row of an item serves a lookup as well as the others. A large item is then loaded a few rows at a time,
     /// and the table has no eager rows.
     pub has_equal_rows: bool,
+    /// Whether the rows of a paged table are stored in a [`RowOrder`].
+    pub is_ordered: bool,
+    /// The number of ordered rows that a change of their key is expected to load.
+    pub visited_rows: usize,
 }
 
 /// The rows that an operator needs for every change of their key, such as the first rows of a sort order.
@@ -106,13 +109,14 @@ pub struct EagerRows {
     /// The slots of the rows.
     pub slots: HashSet<u32>,
     /// The keys to spill by item, each with the limits of its eager rows. A partial key that is omitted keeps its limits.
+    ///
+    /// In a paged table, each key has one bound, which describes its rows, and an omitted key has all of its rows in memory.
     pub bounds: HashMap<u64, Bounds>,
     /// The items of the other rows, by slot, if they do not follow from the lookup columns.
     pub items: HashMap<u32, Item>,
     /// The new index entries of the keys in `bounds`.
     pub index: HashMap<u64, IndexEntries>,
-    /// Present if the table is ordered. Each key in `bounds` then has one bound, which describes its rows. A partial key that is
-    /// omitted has all of its rows in memory.
+    /// Present if the table is ordered.
     pub order: Option<RowOrder>,
 }
 
@@ -120,17 +124,15 @@ pub struct EagerRows {
 #[derive(Debug)]
 pub struct ItemStore {
     spec: ItemTable,
-    /// Present if the table is ordered.
+    /// Present if the table is paged.
     loader: Option<RowLoader>,
     /// The runs, oldest first.
     runs: Vec<SpillRun>,
     partial: HashMap<u64, PartialKey>,
     /// The outlines that the keys had when they were completed.
     completed: HashMap<u64, Outline>,
-    /// The items of which all rows have been loaded. `loaded_records` has the records of all loaded rows.
-    loaded: HashSet<Address>,
-    /// For each [divided] item, the identity of the last row that has been loaded.
-    divided: HashMap<Address, Vec<u8>>,
+    received: ReceivedItems,
+    /// The records of the rows that the operator has received.
     loaded_records: Records,
     loaded_index: LoadedIndex,
     /// The number of items to load at once, based on how many fitted into memory before.
@@ -155,8 +157,7 @@ impl ItemStore {
             runs: Vec::new(),
             partial: HashMap::new(),
             completed: HashMap::new(),
-            loaded: HashSet::new(),
-            divided: HashMap::new(),
+            received: ReceivedItems::default(),
             loaded_records: Records::default(),
             loaded_index: LoadedIndex::default(),
             items_at_once: ITEMS_MAX,
@@ -171,7 +172,7 @@ impl ItemStore {
         Self::new(self.spec.clone(), self.loader.clone())
     }
 
-    pub(super) fn is_ordered(&self) -> bool {
+    pub(super) fn is_paged(&self) -> bool {
         self.loader.is_some()
     }
 
@@ -215,10 +216,12 @@ impl ItemStore {
     /// Returns whether an item of a partial key may have rows that the operator lacks.
     #[inline]
     pub fn may_lack(&self, hash: u64, item: Item) -> bool {
-        let address = Address { hash, item };
-        // Probe all filters without short-circuiting, so that their cache misses overlap.
-        let hash = address.filter_hash();
-        self.runs.iter().fold(false, |any, run| any | run.sorted.may_contain(hash)) && !self.loaded.contains(&address)
+        self.received.may_lack(&self.runs, Address { hash, item })
+    }
+
+    /// Returns whether the operator has received only some rows of an item. Each further request for it loads at least one more.
+    pub fn is_divided(&self, hash: u64, item: Item) -> bool {
+        self.received.is_divided(Address { hash, item })
     }
 
     /// Returns the index entries of an item of a partial key, if the item has been loaded.
@@ -245,7 +248,7 @@ impl ItemStore {
     /// Records that the operator has received the other tables of a key.
     pub(super) fn add_partial(&mut self, hash: u64, outline: Outline) {
         self.loader.iter().for_each(|loader| loader.add_key(hash, outline.since));
-        let may_have_eager_rows = !self.is_ordered() && !self.spec.has_equal_rows && !outline.bounds.is_empty();
+        let may_have_eager_rows = !self.is_paged() && !self.spec.has_equal_rows && !outline.bounds.is_empty();
         let lacks_eager_rows = may_have_eager_rows && self.may_lack(hash, Item::EAGER);
         self.partial.insert(hash, PartialKey { outline, lacks_eager_rows });
     }
@@ -259,14 +262,14 @@ impl ItemStore {
         mut show: impl FnMut(Record<'_>) -> Result<()>,
     ) -> Result<(usize, u64)> {
         let mut read_bytes = 0;
-        let (requested, mut addresses, mut found) = loop {
+        let (requested, addresses, mut found) = loop {
             let some = items.iter().take(self.items_at_once).map(|&(hash, item)| Address { hash, item });
             let mut requested: Vec<Address> = some.collect();
             requested.sort_unstable();
             let mut addresses = requested.clone();
             addresses.dedup();
             let limit = if addresses.len() == 1 { usize::MAX } else { bytes_max };
-            let found = self.find(&addresses, limit, &mut read_bytes)?;
+            let found = self.received.find((&self.spec, &self.runs), &addresses, limit, &mut read_bytes)?;
             if found.bytes() <= limit {
                 break (requested, addresses, found);
             }
@@ -276,7 +279,7 @@ impl ItemStore {
             self.items_at_once = ITEMS_MAX.min(2 * self.items_at_once);
         }
         found.keep_first_versions();
-        for record in found.iter().filter(|record| !self.divided.contains_key(&record.address)) {
+        for record in found.iter().filter(|record| !self.received.is_divided(record.address)) {
             let is_valid = self.partial.get(&record.address.hash).is_some_and(|key| record.stamp >= key.outline.since);
             match record.change {
                 Change::Row(_) if is_valid => {
@@ -290,50 +293,45 @@ impl ItemStore {
         for address in addresses.iter().filter(|address| address.item == Item::EAGER) {
             self.partial.entry(address.hash).and_modify(|key| key.lacks_eager_rows = false);
         }
-        let count = addresses.len();
-        addresses.retain(|address| !self.divided.contains_key(address));
-        self.loaded.extend(&addresses);
+        self.received.add_found(&addresses);
         read_bytes += self.load_divided(&requested, bytes_max, show)?;
-        Ok((count, read_bytes))
+        Ok((addresses.len(), read_bytes))
     }
 
-    /// Reads all versions of the records at the ascending `addresses`, newest first. Stops when they exceed `bytes_max`. The records of
-    /// an item are incomplete if it is divided, or becomes so.
-    fn find(&mut self, addresses: &[Address], bytes_max: usize, read_bytes: &mut u64) -> Result<Records> {
-        let mut found = Records::default();
-        for run in self.runs.iter().rev() {
-            let is_probable = |address: &Address| {
-                run.sorted.may_contain(address.filter_hash()) && !self.divided.contains_key(address)
-            };
-            let probable: Vec<Address> = addresses.iter().copied().filter(is_probable).collect();
-            let mut remaining = probable.as_slice();
-            loop {
-                let mut sizes = ItemSizes::new(&self.spec);
-                *read_bytes += find_records(run, remaining.iter().copied(), &mut |record| {
-                    found.push(record);
-                    sizes.admits(record.address) && found.bytes() <= bytes_max
-                })?;
-                if found.bytes() > bytes_max {
-                    return Ok(found);
+    /// Calls `show` with further rows of the divided items among the ascending `requested`, until these have `bytes_max`. Returns
+    /// their size. Blocks.
+    fn load_divided(
+        &mut self,
+        requested: &[Address],
+        bytes_max: usize,
+        mut show: impl FnMut(Record<'_>) -> Result<()>,
+    ) -> Result<u64> {
+        let mut bytes = 0;
+        for requests in requested.chunk_by(|one, next| one == next) {
+            let Some(key) = self.partial.get(&requests[0].hash) else { continue };
+            let mut rows = 0;
+            self.received.read_divided(&self.runs, requests[0], key.outline.since, |record| {
+                if rows >= requests.len().max(ITEM_RECORDS_MAX) || (rows > 0 && bytes >= bytes_max as u64) {
+                    return Ok(false);
                 }
-                let Some(large) = sizes.large_item() else { break };
-                self.divided.insert(large, Vec::new());
-                remaining = &remaining[remaining.partition_point(|address| *address <= large)..];
-            }
+                rows += 1;
+                bytes += record.bytes();
+                self.loaded_records.push(record);
+                show(record).map(|()| true)
+            })?;
         }
-        Ok(found)
+        Ok(bytes)
     }
 
     /// Returns whether a record is a row of a partial key that the operator has not received.
     fn is_lacking(&self, record: Record<'_>, since: Stamp) -> bool {
         let is_row = matches!(record.change, Change::Row(_)) && record.stamp >= since && !record.is_copy();
-        let follows_loaded_rows =
-            self.divided.get(&record.address).is_none_or(|last| record.identity > last.as_slice());
-        is_row && follows_loaded_rows && !self.loaded.contains(&record.address)
+        is_row && !self.received.has_row(record)
     }
 
     /// Declares a partial key complete without loading its other rows, which become obsolete.
-    pub(super) fn discard(&mut self, hash: u64) {
+    fn discard(&mut self, hash: u64) {
+        self.loader.iter().for_each(|loader| loader.discard_key(hash));
         self.completed.extend(self.partial.remove(&hash).map(|key| (hash, key.outline)));
     }
 
@@ -393,9 +391,9 @@ impl ItemStore {
 
     /// Returns the memory that an eviction frees.
     pub(super) fn resident_bytes(&self) -> usize {
-        let keys = self.partial.allocation_size() + self.completed.allocation_size() + self.divided.allocation_size();
+        let keys = self.partial.allocation_size() + self.completed.allocation_size();
         let of_loader = self.loader.as_ref().map_or(0, RowLoader::resident_bytes);
-        keys + of_loader + self.loaded.allocation_size() + self.loaded_records.memory() + self.loaded_index.memory()
+        keys + of_loader + self.received.memory() + self.loaded_records.memory() + self.loaded_index.memory()
     }
 
     /// Shrinks the filters and indexes until all of them fit in `bytes_max`.

@@ -16,8 +16,6 @@ use crate::tables::varint::{Reader, put};
 
 /// The memory that an operator needs to find and order a row, in addition to its values.
 const ROW_OVERHEAD_BYTES: u64 = 96;
-/// The number of ordered rows that a change of their key is assumed to load.
-const VISITED_ROWS: usize = 128;
 
 /// The limits of a key's eager rows, in an encoding that the operator defines.
 pub type Bounds = Vec<Option<Vec<u8>>>;
@@ -52,7 +50,7 @@ pub struct Outline {
     pub(in crate::spill) spare_rows: usize,
     /// See [`super::EagerRows::bounds`].
     pub bounds: Bounds,
-    /// The identifying columns of any row if the table is ordered. The operator learns the key from them.
+    /// The identifying columns of any row if the table is paged. The operator learns the key from them.
     pub(super) sample: Vec<u8>,
 }
 
@@ -105,17 +103,23 @@ impl Outline {
         Record::new(Address { hash, item: Item::EAGER }, self.since, &self.sample, Change::Row(buffer))
     }
 
-    fn visit_bytes(&self) -> u64 {
-        if self.sample.is_empty() { 0 } else { self.all.bytes / self.all.rows.div_ceil(VISITED_ROWS).max(1) as u64 }
+    /// Estimates the size of `rows` of the rows.
+    fn bytes_of(&self, rows: usize) -> u64 {
+        if rows == 0 { 0 } else { self.all.bytes / self.all.rows.div_ceil(rows).max(1) as u64 }
     }
 
-    /// Encodes the outlines of one key, each with the number of its table.
-    pub(in crate::spill) fn write_all(outlines: &[(usize, Self)], into: &mut Vec<u8>) {
+    /// Encodes the outlines of one key, each with the number of its table. `visited_rows` returns the
+    /// [`visited_rows`](super::ItemTable::visited_rows) of a table.
+    pub(in crate::spill) fn write_all(
+        outlines: &[(usize, Self)],
+        visited_rows: impl Fn(usize) -> usize,
+        into: &mut Vec<u8>,
+    ) {
         if outlines.is_empty() {
             return;
         }
         put(into, outlines.iter().map(|(_, outline)| outline.all.bytes).sum());
-        put(into, outlines.iter().map(|(_, outline)| outline.visit_bytes()).sum());
+        put(into, outlines.iter().map(|(table, outline)| outline.bytes_of(visited_rows(*table))).sum());
         for (table, outline) in outlines {
             let Self { since, all, recent, spare_rows, bounds, sample } = outline;
             let [all, recent] = [all, recent].map(|tally| [tally.since.0, tally.rows as u64, tally.bytes]);

@@ -3,11 +3,8 @@
 use weir_types::{Error, Result};
 
 use super::run::Record;
-use super::{Item, ItemStore, RemainingRows, SPARE_ROWS_MIN, grown_spare_rows};
+use super::{Item, ItemStore, RemainingRows};
 use crate::spill::tables::ScannedPart;
-
-/// The spare rows of a scanned key take at most one part in this many of a load, because they are loaded with every part.
-const LOAD_PARTS: u64 = 4;
 
 /// The position of a scan.
 #[derive(Debug)]
@@ -18,17 +15,6 @@ pub(in crate::spill) struct ItemScan {
 }
 
 impl ItemStore {
-    /// Removes the bounds of a partial key and raises its spare rows, so that the next evictions choose more eager rows. `load_bytes`
-    /// is the size of a part.
-    pub(in crate::spill) fn reset_bounds(&mut self, hash: u64, load_bytes: usize) {
-        let Some(key) = self.partial.get_mut(&hash) else { return };
-        let outline = &mut key.outline;
-        let row_bytes = outline.all.bytes / outline.rows().max(1) as u64;
-        let rows_max = load_bytes as u64 / LOAD_PARTS / row_bytes.max(1);
-        outline.spare_rows = grown_spare_rows(outline).min(rows_max as usize).max(SPARE_ROWS_MIN);
-        outline.bounds.fill(None);
-    }
-
     /// Starts the scan of a partial key. Blocks.
     pub(in crate::spill) fn start_scan(&self, hash: u64) -> Result<ItemScan> {
         let rows = self.remaining_rows(hash)?.ok_or_else(|| Error::internal("a scanned key is not partial"))?;

@@ -69,7 +69,7 @@ impl Subject {
         let directory = tempfile::tempdir().unwrap();
         let disk = SpillDisk::new(directory.path(), u64::MAX);
         let table =
-            ItemTable { name: "rows".to_owned(), lookup_columns: vec![2], do_rows_expire, has_equal_rows: false };
+            ItemTable { name: "rows".to_owned(), lookup_columns: vec![2], do_rows_expire, ..ItemTable::default() };
         Self {
             tables: SpilledTables::new(Arc::clone(&disk), KeyRange::FULL, layout).with_item_tables([table]),
             limits,

@@ -396,8 +396,8 @@ impl SpilledTables {
         self.replaced_bytes += found.disk_bytes();
         let mut outlined = Vec::new();
         for entry in found.entries.iter().filter(|entry| !entry.outlines.is_empty()) {
-            self.add_outlines(entry.hash, &found.rows[entry.outlines.clone()], extent, limits)?;
-            outlined.extend((extent == Extent::WithoutItems).then_some(entry.hash));
+            let stays_partial = self.add_outlines(entry.hash, &found.rows[entry.outlines.clone()], extent, limits)?;
+            outlined.extend(stays_partial.then_some(entry.hash));
         }
         self.add_outlined_keys(&outlined, &mut loaded)?;
         if self.loading.is_some() { Ok(loaded) } else { self.continue_completions(limits, loaded) }

@@ -42,10 +42,10 @@ impl SpilledTables {
         Self { items: tables.into_iter().map(|table| ItemStore::new(table, None)).collect(), ..self }
     }
 
-    /// Spills the large keys of a further table in their order, and lets `loader` read them.
+    /// Spills the large keys of the tables of `loaders` by item too, and lets the loaders read them.
     #[must_use]
-    pub fn with_ordered_table(mut self, table: ItemTable, loader: RowLoader) -> Self {
-        self.items.push(ItemStore::new(table, Some(loader)));
+    pub fn with_paged_tables(mut self, loaders: &[RowLoader]) -> Self {
+        self.items.extend(loaders.iter().map(|loader| ItemStore::new(loader.spec(), Some(loader.clone()))));
         self
     }
 
@@ -64,8 +64,9 @@ impl SpilledTables {
         self.items.iter().position(|store| Some(&store.spec().name) == name).ok_or_else(unknown_table)
     }
 
-    /// Makes a key partial in the tables that its entry outlines, and queues its completion if that is needed.
-    pub(super) fn add_outlines(&mut self, hash: u64, encoded: &[u8], extent: Extent, limits: Limits) -> Result<()> {
+    /// Makes a key partial in the tables that its entry outlines, and queues its completion if that is needed. Returns whether it
+    /// stays partial.
+    pub(super) fn add_outlines(&mut self, hash: u64, encoded: &[u8], extent: Extent, limits: Limits) -> Result<bool> {
         let outlines = read_outlines(encoded)?;
         let columns = |table: usize| self.tables.get(table).map_or(0, |table| table.schema.fields().len());
         let memory: u64 = outlines.iter().map(|(table, outline)| outline.memory_bytes(columns(*table))).sum();
@@ -77,21 +78,16 @@ impl SpilledTables {
             self.items[store].add_partial(hash, outline);
             stores.push(store);
         }
-        if is_completed && !stores.iter().any(|store| self.has_oversized_items(*store, hash, limits)) {
+        let stays_partial = !is_completed || stores.iter().any(|store| self.has_oversized_items(*store, hash, limits));
+        if !stays_partial {
             self.completions.queued.extend(stores.into_iter().map(|store| (store, hash)));
         }
-        Ok(())
+        Ok(stays_partial)
     }
 
-    /// Drops the items of a partial key that have not been loaded. The key is then complete.
-    pub fn discard_items(&mut self, hash: u64) {
-        self.items.iter_mut().for_each(|items| items.discard(hash));
-    }
-
-    /// Adds those of the keys with these `hashes` to `loaded` that have ordered rows on disk.
+    /// Adds those of the keys with these `hashes` to `loaded` that have rows of a paged table on disk.
     pub(super) fn add_outlined_keys(&self, hashes: &[u64], loaded: &mut Loaded) -> Result<()> {
-        for (store, items) in
-            self.items.iter().enumerate().filter(|(_, items)| items.is_ordered() && !hashes.is_empty())
+        for (store, items) in self.items.iter().enumerate().filter(|(_, items)| items.is_paged() && !hashes.is_empty())
         {
             let tables = [self.tables[self.table_of_store(store).ok_or_else(unknown_table)?].of_outlined_keys()];
             let mut decoder = Decoder::new(&tables);

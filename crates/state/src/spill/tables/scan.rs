@@ -20,19 +20,6 @@ use crate::spill::rows::Decoder;
 /// The memory that an operator needs for a value of an appended row, with its share of the row's links.
 const VALUE_OVERHEAD_BYTES: u64 = 12;
 
-/// A part of a refill is one in this many of the largest key that is loaded whole. The part bounds the new reserve, so a smaller one
-/// would make a key that has just outgrown memory need many more refills than before.
-const REFILL_PARTS: usize = 4;
-
-/// The reason for a scan.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScanPurpose {
-    /// The operator chooses new [eager rows](crate::spill::EagerRows). The scan starts without bounds.
-    Refill,
-    /// The operator processes rows or fires timers once for each part.
-    Passes,
-}
-
 /// The position of some loaded rows in a scan.
 #[derive(Clone, Debug)]
 pub struct ScannedPart {
@@ -94,27 +81,10 @@ impl SpilledTables {
     ///
     /// # Errors
     /// `IO`.
-    pub fn scan_part(
-        &mut self,
-        hash: u64,
-        store: Option<usize>,
-        purpose: ScanPurpose,
-        limits: Limits,
-    ) -> Result<Loaded> {
-        let limits = match purpose {
-            ScanPurpose::Refill => {
-                Limits { load: limits.load.max(limits.whole_key / self.items.len().max(1) / REFILL_PARTS), ..limits }
-            }
-            ScanPurpose::Passes => limits,
-        };
+    pub fn scan_part(&mut self, hash: u64, store: Option<usize>, limits: Limits) -> Result<Loaded> {
         let mut scan = match (self.scan.take(), store) {
             (Some(scan), _) => scan,
-            (None, Some(store)) => {
-                if purpose == ScanPurpose::Refill {
-                    self.items[store].reset_bounds(hash, limits.load);
-                }
-                KeyScan::Items { store, scan: self.items[store].start_scan(hash)? }
-            }
+            (None, Some(store)) => KeyScan::Items { store, scan: self.items[store].start_scan(hash)? },
             (None, None) if self.layout.appends => {
                 self.replaced.push(hash);
                 KeyScan::Entries(self.key_reader(hash, Extent::WithoutItems)?)

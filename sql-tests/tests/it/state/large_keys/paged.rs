@@ -2,6 +2,7 @@
 
 use arrow::array::StringArray;
 
+use super::groups::check_freed_keys;
 use super::*;
 
 const LAG: &str = "SELECT v, LAG(CHAR_LENGTH(s)) OVER (PARTITION BY k ORDER BY v, s) AS earlier FROM a";
@@ -64,7 +65,11 @@ async fn retracting_the_first_rows_over_and_over_never_loads_the_key() {
 #[tokio::test]
 async fn keys_with_the_same_hash_keep_their_own_rows() {
     let top = "SELECT s, v, n FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY s ORDER BY v) AS n FROM a) WHERE n <= 90";
-    for query in [top, "SELECT s, v, LAG(v) OVER (PARTITION BY s ORDER BY v) AS earlier FROM a"] {
+    let lag = "SELECT s, v, LAG(v) OVER (PARTITION BY s ORDER BY v) AS earlier FROM a";
+    let group =
+        "SELECT s, COUNT(DISTINCT f) AS n, MIN(v) AS least, LAST_VALUE(v) AS newest, PERCENTILE(v, 0.5) AS median
+        FROM x GROUP BY s";
+    for query in [top, lag, group] {
         let subject = Subject::last(CHANGES, query);
         let mut probe = Probe::new(&subject, query);
         // NULL is hashed as the byte zero.
@@ -76,4 +81,11 @@ async fn keys_with_the_same_hash_keep_their_own_rows() {
             probe.part_read_by(&[Step::Rows(0, Batch::inserts(rows), Watermark::MIN)]).await;
         }
     }
+}
+
+#[tokio::test]
+async fn large_ranks_are_freed_when_the_watermark_passes_their_key() {
+    let query = "SELECT moment, v FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY moment ORDER BY v, s) AS n
+        FROM (SELECT FLOOR(t TO SECOND) AS moment, v, s FROM a)) WHERE n <= 400";
+    check_freed_keys(query, 200..801).await;
 }

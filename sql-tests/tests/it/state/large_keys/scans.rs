@@ -3,11 +3,11 @@
 use super::*;
 
 /// A key is scanned from about thirty rows on, and a part has about fifty. Loading a key of a few hundred rows is an error.
-const LIMITS: Limits = Limits { index: 1 << 20, load: 2000, key: 8000, whole_key: 3000 };
+pub(super) const LIMITS: Limits = Limits { index: 1 << 20, load: 2000, key: 8000, whole_key: 3000 };
 /// The same for the operators that still load some keys as a whole.
 const LIMITS_OF_PARTS: Limits = Limits { key: usize::MAX, ..LIMITS };
 
-async fn check_scans(settings: &str, queries: &[String], limits: Limits) {
+pub(super) async fn check_within(settings: &str, queries: &[String], limits: Limits) {
     for (index, query) in (0..).zip(queries) {
         let subject = Subject::last(&format!("{CHANGES} {settings}"), query);
         let mut changed = 0;
@@ -53,65 +53,27 @@ fn distinct_windows(time: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn joins_are_the_same_in_passes() {
-    check_scans("", &joins_of_large_keys(), LIMITS).await;
+    check_within("", &joins_of_large_keys(), LIMITS).await;
 }
 
 #[tokio::test]
 async fn joined_rows_expire_in_passes() {
-    check_scans(TTL, &joins_of_large_keys(), LIMITS_OF_PARTS).await;
+    check_within(TTL, &joins_of_large_keys(), LIMITS_OF_PARTS).await;
 }
 
 #[tokio::test]
 async fn interval_joins_are_the_same_in_passes() {
-    check_scans("", &joins_in_time(), LIMITS).await;
+    check_within("", &joins_in_time(), LIMITS).await;
 }
 
 #[tokio::test]
 async fn windows_of_event_time_are_the_same_in_passes() {
-    check_scans("", &distinct_windows("t"), LIMITS).await;
+    check_within("", &distinct_windows("t"), LIMITS).await;
 }
 
 #[tokio::test]
 async fn windows_of_processing_time_are_the_same_in_passes() {
-    check_scans("", &distinct_windows("p"), LIMITS).await;
-}
-
-#[tokio::test]
-async fn aggregates_are_the_same_after_refills() {
-    let window = "TABLE(TUMBLE(TABLE z, DESCRIPTOR(t), INTERVAL '2' SECOND)) GROUP BY k, window_start, window_end";
-    let mut queries = aggregates();
-    queries.extend([
-        "SELECT MIN(v) AS least, MAX(id) AS newest FROM x".to_owned(),
-        "SELECT k, v, COUNT(DISTINCT s) OVER (PARTITION BY k ORDER BY t) AS n FROM a".to_owned(),
-        format!("SELECT k, window_end, COUNT(DISTINCT s) AS strings, MAX(v) AS most FROM {window}"),
-    ]);
-    check_scans("", &queries, LIMITS_OF_PARTS).await;
-    check_scans(TTL, &queries[..7], LIMITS_OF_PARTS).await;
-}
-
-#[tokio::test]
-async fn large_groups_are_freed_when_the_watermark_passes_their_key() {
-    let query =
-        "SELECT k, FLOOR(t TO SECOND) AS moment, COUNT(DISTINCT s) AS strings FROM a GROUP BY k, FLOOR(t TO SECOND)";
-    let subject = Subject::last("SET 'table.exec.state.watermark-cleanup' = 'true';", query);
-    let machine = Machine::with_limits(u64::MAX, 0, Some(LIMITS));
-    let mut spilling = subject.spilling(KeyRange::FULL, &machine);
-    let mut plain = subject.plain();
-    let mut checkpoints = Checkpoints::new();
-    let mut random = Random(1);
-    for number in 0..12 {
-        let now_ms = START_MS + number * 400;
-        subject.set_clock(now_ms / 1000 * 1000);
-        let row = |_| Row { key: now_ms / 1000 * 1000, time_ms: now_ms, number, string: random.string(2) };
-        for step in [subject.insert(0, &Vec::from_iter((0..500).map(row))), Step::Watermark(Watermark(now_ms))] {
-            assert_eq!(net_changes(&mut spilling, &step).await, net_changes(plain.as_mut(), &step).await);
-        }
-        let part = checkpoints.take(&mut spilling, true).await;
-        plain = checkpoints.restore_plain(&part, &subject).await;
-        let stored =
-            Checkpoints::new().take(plain.as_mut(), true).await.files.iter().map(|file| file.rows).sum::<u64>();
-        assert!((400..1502).contains(&stored), "{stored} rows after batch {number}");
-    }
+    check_within("", &distinct_windows("p"), LIMITS).await;
 }
 
 /// Checks the results of a change of the right input after each of the left input, whose only key has `left_rows` rows at first.
@@ -178,19 +140,4 @@ async fn a_retraction_loads_few_of_the_rows_that_equal_it() {
     }
     let update = probe.rows(1, 2, 0, START_MS);
     probe.part_read_by(&[update]).await;
-}
-
-#[tokio::test]
-async fn retracting_the_extreme_values_over_and_over_never_loads_the_key() {
-    let query = "SELECT MIN(id) AS oldest, MAX(v) AS most FROM x";
-    let subject = Subject::last(CHANGES, query);
-    let machine = Machine::with_limits(u64::MAX, 0, Some(LIMITS));
-    let mut spilling = subject.spilling(KeyRange::FULL, &machine);
-    let mut plain = subject.plain();
-    let mut changes = Changes::new(&subject, 1, 1, 1 << 30);
-    for (count, removals) in [(2000, 0), (30, 10), (30, 10), (300, 10), (30, 10), (300, 10)] {
-        // Each change deletes or updates the oldest row, so a large batch exhausts several reserves.
-        let step = Step::Rows(0, changes.batch(0, count, (removals, 1), START_MS), Watermark::MIN);
-        assert_eq!(net_changes(&mut spilling, &step).await, net_changes(plain.as_mut(), &step).await);
-    }
 }
