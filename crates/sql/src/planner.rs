@@ -357,7 +357,7 @@ impl<'a> Planner<'a> {
         self.catalog.is_batch = self.settings.is_batch;
         self.catalog.replacements.fixtures.clone_from(&self.settings.fixtures);
         self.catalog.emits_early = self.settings.emits_early();
-        self.catalog.passes_percentile_lists = self.settings.passes_percentile_lists;
+        self.catalog.percentile_pushdown = self.settings.percentile_pushdown;
         self.catalog.computes_window_keys = self.settings.computes_window_keys;
         self.catalog.deduplicates_changes = self.settings.deduplicates_changes;
         self.catalog.functions.settings.clone_from(&self.settings.functions);

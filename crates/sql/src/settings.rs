@@ -54,8 +54,8 @@ pub(crate) struct Settings {
     pub(crate) view_time_zone: Option<String>,
     /// See [`LEGACY_TYPES`].
     pub(crate) has_legacy_types: bool,
-    /// Whether [`PERCENTILE_PUSHDOWN`] is disabled.
-    pub(crate) passes_percentile_lists: bool,
+    /// See [`PERCENTILE_PUSHDOWN`].
+    pub(crate) percentile_pushdown: PercentilePushdown,
     /// Whether [`WINDOW_ASSIGNER`] is disabled.
     pub(crate) computes_window_keys: bool,
     /// Whether join reordering is disabled.
@@ -124,6 +124,16 @@ pub const VIEW_TIME_ZONE: &str = "table.materialized-view.time-zone";
 /// The option that computes the percentiles of an aggregation before the subqueries and `OVER` calls of its query. Earlier
 /// releases passed the lists of values through these operators, which stored them.
 pub const PERCENTILE_PUSHDOWN: &str = "table.optimizer.percentile-pushdown-enabled";
+
+/// The aggregations whose percentiles [`PERCENTILE_PUSHDOWN`] computes early.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PercentilePushdown {
+    /// `GROUP BY` and `OVER`.
+    #[default]
+    Everywhere,
+    AfterGroups,
+    Nowhere,
+}
 
 /// The option that gives an aggregation with a group per window an operator that assigns the windows, so that an update can
 /// change them. Earlier releases computed their bounds with expressions.
@@ -239,8 +249,13 @@ const TEXTS: &[TextKey] = &[
         settings.frees_passed_keys = value.to_lowercase().parse().ok()?;
         Some(())
     }),
-    (PERCENTILE_PUSHDOWN, "'true' or 'false'", |settings, value| {
-        settings.passes_percentile_lists = !value.to_lowercase().parse::<bool>().ok()?;
+    (PERCENTILE_PUSHDOWN, "'true', 'false' or 'GROUP_BY'", |settings, value| {
+        settings.percentile_pushdown = match value.to_lowercase().as_str() {
+            "true" => PercentilePushdown::Everywhere,
+            "group_by" => PercentilePushdown::AfterGroups,
+            "false" => PercentilePushdown::Nowhere,
+            _ => return None,
+        };
         Some(())
     }),
     ("execution.state-recovery.joins", "'KEEP' or 'PLAN_ANEW'", |settings, value| {

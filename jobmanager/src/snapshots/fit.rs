@@ -43,9 +43,10 @@ const DEFERRABLE_KEYS: EarlierRule = EarlierRule { key: KEYLESS_TABLES, value: "
 
 /// User-defined aggregates never merge accumulators, and store their arguments for `DISTINCT` and for all or most frames. The
 /// operators after a `PERCENTILE` store its values.
-pub(crate) const AGGREGATE_RULES: [EarlierRule; 3] = [
+pub(crate) const AGGREGATE_RULES: [EarlierRule; 4] = [
     EarlierRule { key: AGGREGATE_STATE, value: "ROWS", kept: "the state of user-defined aggregates" },
     EarlierRule { key: AGGREGATE_STATE, value: "CUMULATIVE", kept: "the state of user-defined aggregates" },
+    EarlierRule { key: PERCENTILE_PUSHDOWN, value: "GROUP_BY", kept: "the copies of the values of PERCENTILE" },
     EarlierRule { key: PERCENTILE_PUSHDOWN, value: "false", kept: "the copies of the values of PERCENTILE" },
 ];
 
@@ -69,8 +70,12 @@ impl EarlierRule {
     pub(crate) fn is_candidate(self, graph: &JobGraph, is_chosen: impl Fn(&str) -> bool) -> bool {
         let mut kinds = graph.options.functions.values().map(|function| function.signature.kind);
         let keeps_lists = |operator: &Operator| {
-            let OperatorSpec::GroupAggregate(group) = &operator.spec else { return false };
-            group.aggregates.iter().any(|call| call.function == AggregateFunction::ArrayAgg)
+            let calls = match &operator.spec {
+                OperatorSpec::GroupAggregate(group) if self.value == "false" => &group.aggregates,
+                OperatorSpec::Over(over) if self.value != "false" => &over.aggregates,
+                _ => return false,
+            };
+            calls.iter().any(|call| call.function == AggregateFunction::ArrayAgg)
         };
         let may_store_times = |operator: &Operator| match &operator.spec {
             OperatorSpec::Rank(rank) => rank.passes_all_rows(),
@@ -191,6 +196,23 @@ mod tests {
             tables.flat_map(|table| table.columns).filter(|column| column.data_type.starts_with("ARRAY")).count()
         };
         assert_eq!([true, false].map(stored_lists), [0, 2]);
+    }
+
+    #[test]
+    fn only_the_earlier_rules_store_the_values_of_a_percentile_after_its_window() {
+        let median = "PERCENTILE(price, 0.5) OVER (PARTITION BY k ORDER BY price)";
+        for other in [
+            "MAX(price) OVER (ORDER BY k ROWS 5 PRECEDING)",
+            "RANK() OVER (ORDER BY price)",
+            "(SELECT AVG(price) FROM t)",
+        ] {
+            let stores_lists = |pushdown: &str| {
+                let query = format!("SET '{PERCENTILE_PUSHDOWN}' = '{pushdown}'; SELECT {median} + 1, {other} FROM t");
+                let mut columns = state(&query, false).into_values().flatten().flat_map(|table| table.columns);
+                columns.any(|column| column.data_type.starts_with("ARRAY"))
+            };
+            assert_eq!(["true", "GROUP_BY", "false"].map(stores_lists), [false, true, true], "{other}");
+        }
     }
 
     fn over_changes(query: &str, has_assigner: bool) -> JobGraph {

@@ -20,7 +20,7 @@ use super::binder::{Binder, Source};
 use super::group_names::written_out;
 use super::numeric_keys::grouped_by_value;
 use super::order::Selection;
-use super::over::with_calls;
+use super::over::{OverReaders, with_calls};
 use super::percentiles::Percentiles;
 use super::projection::{Item, ItemExpr, calls_aggregates};
 use super::scalar::{Scalar, Scalars, with_scalars};
@@ -33,6 +33,7 @@ use crate::relations::join::filtered;
 use crate::relations::over::is_append_only;
 use crate::relations::user_call::UserCall;
 use crate::relations::{Call, Column, Kind, OnEmpty, Rel, Role, column, column_index, columns_of, tables};
+use crate::settings::PercentilePushdown;
 use crate::syntax::dialect::Dialect;
 
 /// The parts of SELECT and HAVING that are evaluated on the aggregate's output.
@@ -186,8 +187,9 @@ impl Binder<'_> {
         let Behind { having, overs, scalars } = behind;
         let percentiles = Percentiles::after(&aggregate);
         let has_consumers = !scalars.is_empty() || !overs.is_empty();
+        let pushdown = self.catalog.percentile_pushdown;
         let extracts =
-            has_consumers && matches!(aggregate.kind, Kind::Group { .. }) && !self.catalog.passes_percentile_lists;
+            has_consumers && matches!(aggregate.kind, Kind::Group { .. }) && pushdown != PercentilePushdown::Nowhere;
         let over = |expr: &Expr, place| {
             let expr = over_aggregate(expr, source, &aggregate, keys, place)?;
             if extracts { percentiles.extract(expr) } else { Ok(expr) }
@@ -221,7 +223,7 @@ impl Binder<'_> {
             let exprs = (0..input.columns.len()).map(column).collect();
             input = Arc::new(Rel { kind: Kind::Calc { input, predicate: filter.take(), exprs }, columns });
         }
-        let (input, results) = with_calls(input, overs);
+        let (input, results) = with_calls(input, overs, &OverReaders::new(&values, false, pushdown))?;
         let mut exprs = Vec::with_capacity(items.len());
         let mut columns = Vec::with_capacity(items.len());
         for (index, (item, value)) in items.iter().zip(values).enumerate() {

@@ -49,7 +49,7 @@ use crate::relations::{Column, Kind, Rel, column, join};
 use binder::{Source, aliased, idents, renamed};
 use hints::{StateTtls, UID_HINT, uid_hint};
 use order::{Order, Selection};
-use over::with_calls;
+use over::{OverReaders, with_calls};
 use projection::refuse_exotic;
 use scalar::{Scalars, with_scalars};
 
@@ -219,8 +219,11 @@ impl<'a> Binder<'a> {
         values.iter_mut().for_each(|value| value.expr = scalars.compared(&value.expr, false));
         let qualified = selection.qualified(cx)?;
         let items = &selection.items;
-        let (input, results) = with_calls(Arc::clone(&source.rel), overs.calls.take());
-        let (input, scalars) = with_scalars(input, scalars.found())?;
+        let scalars = scalars.found();
+        let readers =
+            OverReaders::new(values.iter().chain(&qualified), !scalars.is_empty(), self.catalog.percentile_pushdown);
+        let (input, results) = with_calls(Arc::clone(&source.rel), overs.calls.take(), &readers)?;
+        let (input, scalars) = with_scalars(input, scalars)?;
         let mut exprs = Vec::with_capacity(items.len());
         let mut columns = Vec::with_capacity(items.len());
         for (index, (item, value)) in items.iter().zip(values).enumerate() {

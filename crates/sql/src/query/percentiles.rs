@@ -1,4 +1,4 @@
-//! Computes the percentiles of an aggregation before its rows reach a subquery's join or an `OVER` call.
+//! Computes the percentiles of an aggregation, or of an `OVER` window, before its rows reach a subquery's join or an `OVER` call.
 //!
 //! `PERCENTILE` is a function of the list of all values. If that list passed through another operator, each change of its group
 //! would copy and store it.
@@ -29,7 +29,7 @@ impl Percentiles {
     /// Replaces the calls with constant fractions in an expression over the aggregation by references to their columns.
     pub(super) fn extract(&self, expr: Expr) -> Result<Expr> {
         let replaced = expr.transform_down(|node| {
-            if !is_percentile(&node) {
+            if !is_percentile(&node, |list| column_index(list).is_some()) {
                 return Ok(Transformed::no(node));
             }
             let mut calls = self.calls.borrow_mut();
@@ -58,9 +58,10 @@ impl Percentiles {
     }
 }
 
-fn is_percentile(expr: &Expr) -> bool {
+/// Returns whether an expression is a call with constant fractions, whose list has only columns that satisfy `is_own`.
+pub(super) fn is_percentile(expr: &Expr, is_own: impl Fn(&Expr) -> bool) -> bool {
     let Expr::ScalarFunction(call) = expr else { return false };
     let (PERCENTILE, [list, fractions]) = (call.name(), call.args.as_slice()) else { return false };
-    let is_own = list.column_refs().into_iter().all(|own| column_index(&Expr::Column(own.clone())).is_some());
-    is_own && !fractions.any_column_refs() && !expr.contains_outer() && !expr.is_volatile()
+    let has_own_list = list.column_refs().into_iter().all(|column| is_own(&Expr::Column(column.clone())));
+    has_own_list && !fractions.any_column_refs() && !expr.contains_outer() && !expr.is_volatile()
 }

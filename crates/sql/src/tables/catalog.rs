@@ -103,8 +103,8 @@ pub(crate) struct Catalog {
     pub(crate) is_batch: bool,
     /// Whether the window aggregates of the current statement emit early results.
     pub(crate) emits_early: bool,
-    /// Whether the current statement disables [`crate::PERCENTILE_PUSHDOWN`].
-    pub(crate) passes_percentile_lists: bool,
+    /// The current statement's [`crate::PERCENTILE_PUSHDOWN`].
+    pub(crate) percentile_pushdown: crate::settings::PercentilePushdown,
     /// Whether the current statement disables [`crate::WINDOW_ASSIGNER`].
     pub(crate) computes_window_keys: bool,
     /// Whether the current statement reads change tables through [`Catalog::without_repeated_changes`].
