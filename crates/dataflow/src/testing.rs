@@ -343,7 +343,8 @@ impl LocalJob {
                 memory: Arc::clone(&memory),
                 debloat: DebloatTarget::OFF,
             });
-            let running = subtask.await?.run();
+            let mut subtask = subtask.await?;
+            let running = async move { subtask.run().await };
             let task = match seed {
                 None => tokio::task::spawn_local(running),
                 Some(seed) => tokio::task::spawn_local(Paced::new(running, seed.wrapping_add(number))),

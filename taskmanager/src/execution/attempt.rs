@@ -311,7 +311,7 @@ async fn run(
         subtask.ready().await?;
         Ok::<_, Error>(subtask)
     };
-    let subtask = tokio::select! {
+    let mut subtask = tokio::select! {
         biased;
         () = cancelled.cancelled() => return Ok(Outcome::Cancelled),
         ready = ready => ready?,

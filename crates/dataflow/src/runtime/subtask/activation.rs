@@ -114,7 +114,8 @@ mod tests {
             memory,
             debloat: DebloatTarget::OFF,
         };
-        tokio::task::spawn_local(Subtask::build(context).await.unwrap().run());
+        let mut subtask = Subtask::build(context).await.unwrap();
+        tokio::task::spawn_local(async move { subtask.run().await });
         (senders, receivers)
     }
 

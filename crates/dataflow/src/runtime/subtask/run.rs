@@ -68,11 +68,12 @@ impl Subtask {
         self.chain.sinks_ready().await
     }
 
-    /// Runs until the input has ended or the subtask is cancelled.
+    /// Runs until the input has ended or the subtask is cancelled. Its channels break only when it is dropped, so the caller learns of a
+    /// failure before any peer does.
     ///
     /// # Errors
     /// Any error that fails the job, such as an operator's error or a failed channel.
-    pub async fn run(mut self) -> Result<Outcome> {
+    pub async fn run(&mut self) -> Result<Outcome> {
         let meter = Arc::clone(&self.metrics.load);
         meter.start(self.id.attempt);
         meter.watch_clock(self.clocks.barriers.clone());
@@ -81,7 +82,7 @@ impl Subtask {
         poll_fn(|cx| meter.measure(|| task_loop.as_mut().poll(cx))).await
     }
 
-    async fn run_loop(mut self) -> Result<Outcome> {
+    async fn run_loop(&mut self) -> Result<Outcome> {
         self.start_source();
         info!(subtask = %self.id, "subtask running");
         let mut room = false;
@@ -486,8 +487,8 @@ impl Subtask {
     }
 
     /// Makes the output durable, ends the channels, and waits for snapshots that are still being written.
-    async fn finish(mut self) -> Result<Outcome> {
-        let Self { id, chain, control, snapshots, input, .. } = &mut self;
+    async fn finish(&mut self) -> Result<Outcome> {
+        let Self { id, chain, control, snapshots, input, .. } = self;
         let is_source = matches!(input, Input::Source(_));
         let mut finish = pin!(chain.finish());
         let mut transactions = None;
