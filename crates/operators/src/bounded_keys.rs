@@ -279,10 +279,6 @@ impl Keyed for BoundedKeys {
         self.inner.paged_rows()
     }
 
-    fn allows_unbounded_keys(&mut self) -> bool {
-        self.paged_rows().is_some() && self.inner.allows_unbounded_keys()
-    }
-
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {
         self.inner.use_entry_stores(stores)
     }

@@ -21,8 +21,9 @@ async fn a_growing_job_fails_before_the_kernel_ends_its_neighbours() {
     let mut client = Client::of(hosts.api(), "client", 1);
     let small = client.submit("small", &distinct_script(200, 30), "small").await.expect("a job");
     runs(&mut client, &small).await;
-    // A multiset keeps the state from spilling.
-    let growing = distinct_script(10_000, 2_000).replace(" FROM g", " + CARDINALITY(COLLECT(CHAR_LENGTH(s))) FROM g");
+    // A sliding frame without a key cannot spill.
+    let growing =
+        distinct_script(10_000, 2_000).replace(" FROM g", " OVER (ORDER BY PROCTIME() ROWS 10000000 PRECEDING) FROM g");
     let script = format!("SET 'restart-strategy.type' = 'none'; {growing}");
     let large = client.submit("large", &script, "large").await.expect("a job");
     let polling = Polling::start();

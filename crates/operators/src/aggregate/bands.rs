@@ -126,7 +126,7 @@ impl Band {
 #[derive(Debug)]
 pub(crate) struct Bands {
     bands: Vec<Band>,
-    /// The number of the list's elements, without those that were on disk when the bands were created or decoded.
+    /// The number of the list's elements. If some are on disk, it is an estimate of the others.
     elements: usize,
     /// The weight of all elements.
     total: i128,
@@ -187,12 +187,15 @@ impl Bands {
     }
 
     /// Moves each band until it has its percentile. `nearest` receives a value, a direction and a number. It returns that many distinct
-    /// values from the given one on, the nearest first, or fewer if the list has no more.
+    /// values from the given one on, the nearest first, or fewer if the list has no more. The width follows the number of `elements` in
+    /// memory, because the caller must sort those.
     pub(super) fn follow(
         &mut self,
         fractions: &[f64],
+        elements: usize,
         mut nearest: impl FnMut(i64, Direction, usize) -> Result<Vec<Sample>>,
     ) -> Result<()> {
+        self.elements = elements;
         let width = width(self.elements, fractions);
         for (band, fraction) in self.bands.iter_mut().zip(fractions) {
             let ranks = ranks(*fraction, self.total.max(1));
@@ -301,7 +304,7 @@ mod tests {
                 }
                 let mut sorted = samples.clone();
                 Sample::sort(&mut sorted);
-                bands.follow(&FRACTIONS, |value, direction, count| Ok(Sample::nearest(&sorted, value, direction, count))).unwrap();
+                bands.follow(&FRACTIONS, 0, |value, direction, count| Ok(Sample::nearest(&sorted, value, direction, count))).unwrap();
                 prop_assert!(bands.refresh(&FRACTIONS));
                 bands = Bands::read(&mut bands.into_spilled(&FRACTIONS).to_bytes().as_slice()).unwrap();
                 prop_assert_eq!(bands.summary(), summary_by_sorting(&samples));

@@ -634,10 +634,6 @@ impl Keyed for GroupAggregate {
         if has_paged_rows { Some(Box::new(self)) } else { None }
     }
 
-    fn allows_unbounded_keys(&mut self) -> bool {
-        self.has_only_paged_rows()
-    }
-
     fn timing(&self) -> Timing {
         if self.closing.is_some() { Timing::EventTime } else { Timing::Never }
     }

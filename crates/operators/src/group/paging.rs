@@ -65,14 +65,6 @@ impl GroupAggregate {
         (0..self.plan.sets.len()).map(Contents::Values).chain(lists)
     }
 
-    /// Returns whether any table grows with the rows of a group, and none of them is ever needed as a whole.
-    pub(super) fn has_only_paged_rows(&self) -> bool {
-        let is_read_in_part =
-            |call| matches!(self.list_contents(call), Some(Contents::ListEnd(_) | Contents::Samples(_)));
-        let mut lists = (0..self.plan.calls.len()).filter(|call| self.list(*call).is_some());
-        self.paged_contents().next().is_some() && self.views.is_empty() && lists.all(is_read_in_part)
-    }
-
     fn table_name(&self, contents: Contents) -> String {
         match contents {
             Contents::Values(set) => self.set_name(set),
@@ -106,6 +98,7 @@ impl GroupAggregate {
             lookup_columns: vec![self.plan.keys.len() + usize::from(is_list)],
             do_rows_expire: false,
             has_equal_rows: is_list,
+            is_read_whole: matches!(contents, Contents::WholeList(_)),
             is_ordered: is_list || !self.ends(contents).is_empty(),
             visited_rows: if matches!(contents, Contents::ListEnd(_)) { END_ROWS } else { 0 },
         }

@@ -642,10 +642,6 @@ impl Keyed for Ordered {
         self.totals.as_mut()?.paged_rows()
     }
 
-    fn allows_unbounded_keys(&mut self) -> bool {
-        self.totals.as_mut().is_some_and(Keyed::allows_unbounded_keys)
-    }
-
     fn use_entry_stores(&mut self, stores: &mut EntryStores) -> Result<()> {
         self.accumulators.use_entry_stores(stores);
         self.totals.as_mut().map_or(Ok(()), |totals| totals.use_entry_stores(stores))

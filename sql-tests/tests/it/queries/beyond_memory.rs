@@ -177,8 +177,8 @@ fn found_rows(cluster: &Cluster, columns: [&str; 3]) -> BTreeMap<String, i64> {
 
 /// Runs a job over `keys` keys, and returns the message and hint of its first error.
 async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
-    // A multiset makes a restore need each key as a whole.
-    let query = "SELECT k, COUNT(DISTINCT text) AS texts, CARDINALITY(COLLECT(k)) AS kinds FROM numbers GROUP BY k";
+    // A sliding frame needs the rows of a key in memory.
+    let query = "SELECT k, COUNT(DISTINCT text) OVER (PARTITION BY k ORDER BY PROCTIME() ROWS 1000000 PRECEDING) AS texts FROM numbers";
     let job = submit(cluster, keys, 1_000_000, query, &[]);
     let failed = job_until(cluster, &job, "a failure", |detail| !detail.failures.is_empty()).await;
     let error = failed.failures[0].error.clone().expect("an error");
@@ -189,7 +189,7 @@ async fn failure(cluster: &Cluster, keys: u64) -> (String, String) {
 async fn one_key_with_more_than_all_memory_is_named() {
     let (message, hint) = failure(&cluster(&[]), 1).await;
     // This is the hash of BIGINT 0.
-    let said = "GroupAggregate by k: the key with hash c77b3abb6f87acd9 exceeds the TaskManager's memory budget";
+    let said = "OverAggregate by k: the key with hash c77b3abb6f87acd9 exceeds the TaskManager's memory budget";
     assert!(message.ends_with(said), "{message}");
     assert!(hint.contains("memory_budget"), "{hint}");
 }
@@ -197,7 +197,7 @@ async fn one_key_with_more_than_all_memory_is_named() {
 #[tokio::test(flavor = "multi_thread")]
 async fn exceeding_the_disk_budget_fails_the_job_and_names_the_setting() {
     let (message, hint) = failure(&cluster(&["state.disk_budget=8MiB"]), KEYS).await;
-    assert!(message.ends_with("GroupAggregate by k: state exceeds the TaskManager's disk budget"), "{message}");
+    assert!(message.ends_with("OverAggregate by k: state exceeds the TaskManager's disk budget"), "{message}");
     assert!(hint.contains("state.disk_budget"), "{hint}");
 }
 

@@ -138,7 +138,7 @@ impl Rows {
                 Some(bands) => bands,
                 none => none.insert(Bands::before_values(total_weight(&in_memory, scan)?, fractions)),
             };
-            bands.follow(fractions, |value, direction, count| {
+            bands.follow(fractions, in_memory.len(), |value, direction, count| {
                 nearest_samples(&in_memory, scan, value, direction, count)
             })?;
             if !bands.refresh(fractions) {

@@ -95,6 +95,8 @@ pub struct ItemTable {
     /// Whether any row of an item serves a lookup as well as the others. A large item is then loaded a few rows at a time,
     /// and the table has no eager rows.
     pub has_equal_rows: bool,
+    /// Whether the operator ends by loading all rows of a key, which must therefore fit in memory.
+    pub is_read_whole: bool,
     /// Whether the rows of a paged table are stored in a [`RowOrder`].
     pub is_ordered: bool,
     /// The number of ordered rows that a change of their key is expected to load.

@@ -361,7 +361,7 @@ fn the_lookup_of_an_absent_item_does_not_read_through_a_large_one() {
     // A false positive of the filter leads to such a lookup.
     let absent = Address { hash: hash(1), item: Item::of([KeyValue::Word(values[1])]) };
     let read_bytes =
-        super::find_records(&subject.store().runs[0], [absent].into_iter(), &mut |_| panic!("the item is absent"))
+        super::run::find_records(&subject.store().runs[0], [absent].into_iter(), &mut |_| panic!("the item is absent"))
             .unwrap();
     assert!(read_bytes < 10_000, "{read_bytes}");
 }
@@ -376,7 +376,7 @@ fn a_lookup_of_two_items_does_not_read_the_large_one_between_them() {
     subject.evict(0);
     let addresses = [values[0], values[2]].map(|value| Address { hash: hash(1), item: item(value) });
     let mut found = 0;
-    let read_bytes = super::find_records(&subject.store().runs[0], addresses.into_iter(), &mut |_| {
+    let read_bytes = super::run::find_records(&subject.store().runs[0], addresses.into_iter(), &mut |_| {
         found += 1;
         true
     });

@@ -68,16 +68,18 @@ impl SpilledTables {
     /// stays partial.
     pub(super) fn add_outlines(&mut self, hash: u64, encoded: &[u8], extent: Extent, limits: Limits) -> Result<bool> {
         let outlines = read_outlines(encoded)?;
-        let columns = |table: usize| self.tables.get(table).map_or(0, |table| table.schema.fields().len());
-        let memory: u64 = outlines.iter().map(|(table, outline)| outline.memory_bytes(columns(*table))).sum();
-        // If a restore needs each key as a whole, a key that may not fit must fail now, while its snapshots still do.
-        let is_completed = extent == Extent::AllRows || (!self.layout.has_unbounded_keys && memory > limits.key as u64);
         let mut stores = Vec::with_capacity(outlines.len());
+        let mut memory = 0;
         for (table, outline) in outlines {
             let store = self.store_of_table(table)?;
+            if !self.layout.has_unbounded_keys || self.items[store].spec().is_read_whole {
+                memory += outline.memory_bytes(self.tables[table].schema.fields().len());
+            }
             self.items[store].add_partial(hash, outline);
             stores.push(store);
         }
+        // Rows that are needed as a whole and may not fit must fail the job now, while its snapshots can still be restored.
+        let is_completed = extent == Extent::AllRows || memory > limits.key as u64;
         let stays_partial = !is_completed || stores.iter().any(|store| self.has_oversized_items(*store, hash, limits));
         if !stays_partial {
             self.completions.queued.extend(stores.into_iter().map(|store| (store, hash)));

@@ -34,6 +34,18 @@ async fn percentiles_and_ends_of_lists_exceed_the_limit() {
 }
 
 #[tokio::test]
+async fn short_lists_and_user_defined_calls_let_the_other_values_exceed_the_limit() {
+    let queries = [
+        "SELECT k, COUNT(DISTINCT s) AS strings, LISTAGG(DISTINCT CAST(MOD(v, 2) AS STRING)) AS parities FROM a GROUP BY k",
+        "SELECT MAX(s) AS most, ARRAY_AGG(DISTINCT MOD(v, 2)) AS parities, CARDINALITY(COLLECT(MOD(v, 3))) AS n FROM x",
+        "SELECT k, COUNT(DISTINCT s) AS strings, kinds(v) AS kinds FROM x GROUP BY k",
+    ];
+    let queries = queries.map(str::to_owned);
+    check_within("", &queries, LIMITS).await;
+    check_within(TTL, &queries[1..], LIMITS).await;
+}
+
+#[tokio::test]
 async fn retracting_the_oldest_rows_over_and_over_reads_only_their_neighbours() {
     for calls in [
         "MIN(id) AS oldest, MAX(-id) AS negated, MIN(LPAD(CAST(id AS STRING), 30, '0')) AS padded",

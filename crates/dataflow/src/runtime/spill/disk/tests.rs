@@ -40,7 +40,8 @@ impl Fixture {
         let (job, merge, waits_for_merge, bytes_before_merge, alive, summary) = Default::default();
         let entries = EntryStores::new(Arc::clone(&share.space.disk));
         let disk = Disk {
-            loader: None,
+            loaders: Vec::new(),
+            visited_rows: 0,
             tables,
             job,
             merge,
