@@ -131,6 +131,7 @@ pub(crate) enum PercentilePushdown {
     /// `GROUP BY` and `OVER`.
     #[default]
     Everywhere,
+    /// Only `GROUP BY`. The value `true` means this, because the snapshots of scripts that set it have this plan.
     AfterGroups,
     Nowhere,
 }
@@ -249,10 +250,10 @@ const TEXTS: &[TextKey] = &[
         settings.frees_passed_keys = value.to_lowercase().parse().ok()?;
         Some(())
     }),
-    (PERCENTILE_PUSHDOWN, "'true', 'false' or 'GROUP_BY'", |settings, value| {
+    (PERCENTILE_PUSHDOWN, "'ALL', 'true' or 'false'", |settings, value| {
         settings.percentile_pushdown = match value.to_lowercase().as_str() {
-            "true" => PercentilePushdown::Everywhere,
-            "group_by" => PercentilePushdown::AfterGroups,
+            "all" => PercentilePushdown::Everywhere,
+            "true" => PercentilePushdown::AfterGroups,
             "false" => PercentilePushdown::Nowhere,
             _ => return None,
         };

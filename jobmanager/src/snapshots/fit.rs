@@ -46,7 +46,7 @@ const DEFERRABLE_KEYS: EarlierRule = EarlierRule { key: KEYLESS_TABLES, value: "
 pub(crate) const AGGREGATE_RULES: [EarlierRule; 4] = [
     EarlierRule { key: AGGREGATE_STATE, value: "ROWS", kept: "the state of user-defined aggregates" },
     EarlierRule { key: AGGREGATE_STATE, value: "CUMULATIVE", kept: "the state of user-defined aggregates" },
-    EarlierRule { key: PERCENTILE_PUSHDOWN, value: "GROUP_BY", kept: "the copies of the values of PERCENTILE" },
+    EarlierRule { key: PERCENTILE_PUSHDOWN, value: "true", kept: "the copies of the values of PERCENTILE" },
     EarlierRule { key: PERCENTILE_PUSHDOWN, value: "false", kept: "the copies of the values of PERCENTILE" },
 ];
 
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn only_the_earlier_rule_stores_the_values_of_a_percentile_after_its_aggregation() {
-        let stored_lists = |pushdown: bool| {
+        let stored_lists = |pushdown: &str| {
             let query = format!(
                 "SET '{PERCENTILE_PUSHDOWN}' = '{pushdown}';
                 SELECT k, RANK() OVER (ORDER BY PERCENTILE(price, 0.9)), PERCENTILE(price, 0.5) FROM t GROUP BY k
@@ -195,7 +195,7 @@ mod tests {
             let tables = state(&query, false).into_values().flatten();
             tables.flat_map(|table| table.columns).filter(|column| column.data_type.starts_with("ARRAY")).count()
         };
-        assert_eq!([true, false].map(stored_lists), [0, 2]);
+        assert_eq!(["ALL", "true", "false"].map(stored_lists), [0, 0, 2]);
     }
 
     #[test]
@@ -211,7 +211,7 @@ mod tests {
                 let mut columns = state(&query, false).into_values().flatten().flat_map(|table| table.columns);
                 columns.any(|column| column.data_type.starts_with("ARRAY"))
             };
-            assert_eq!(["true", "GROUP_BY", "false"].map(stores_lists), [false, true, true], "{other}");
+            assert_eq!(["ALL", "true", "false"].map(stores_lists), [false, true, true], "{other}");
         }
     }
 

@@ -204,6 +204,21 @@ fn percentiles_are_compared_with_subqueries_and_ranked() {
 }
 
 #[test]
+fn percentiles_of_frames_are_combined_with_further_windows_and_subqueries() {
+    let query = |median: &str| {
+        format!(
+            "SELECT auction, CAST(2 * {median} OVER (PARTITION BY k ORDER BY auction) AS BIGINT),
+                    MAX(price) OVER (ORDER BY auction ROWS 5 PRECEDING), RANK() OVER (ORDER BY price), (SELECT MIN(price) FROM bid)
+             FROM (SELECT auction, auction % 3 AS k, MAX(price) AS price FROM bid WHERE auction % 8 = 0 GROUP BY auction)"
+        )
+    };
+    for settings in ["", "SET 'table.optimizer.percentile-pushdown-enabled' = 'true';"] {
+        let columns = "auction BIGINT, twice_median BIGINT, top BIGINT, place BIGINT, lowest BIGINT";
+        check_with(settings, columns, &query("PERCENTILE(price, 0.5)"), &query("MEDIAN(CAST(price AS DOUBLE))"));
+    }
+}
+
+#[test]
 fn mini_batches_do_not_change_the_final_result() {
     let query = "SELECT n, COUNT(*), MAX(top) FROM (SELECT COUNT(*) AS n, MAX(price) AS top FROM bid GROUP BY bidder) GROUP BY n";
     let fixed = "SET 'table.exec.mini-batch.enabled' = 'true'; SET 'table.exec.mini-batch.allow-latency' = '1 h';";
