@@ -31,7 +31,7 @@ use weir_raft_log::Node;
 use weir_sql::{FileSchemas, Joins, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::{JobId, OperatorUid, RequestId};
 use weir_types::materialized;
 use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
@@ -84,6 +84,8 @@ pub(crate) struct Planner {
     functions: Option<Arc<FunctionAccess>>,
     /// The materialized tables that have earlier rules in the snapshot that the script restores.
     restored_rules: BTreeMap<String, weir_sql::Rules>,
+    /// See [`PlanContext::continued_uids`].
+    continued_uids: BTreeSet<OperatorUid>,
     assumed_tables: assumed_tables::AssumedTables,
 }
 
@@ -102,6 +104,7 @@ impl Planner {
             has_authentication: config.security.is_on(),
             functions: None,
             restored_rules: BTreeMap::new(),
+            continued_uids: BTreeSet::new(),
             assumed_tables: Default::default(),
         })
     }
@@ -207,7 +210,7 @@ impl Planner {
         request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
         let request = &request;
         let restored_rules = held.plan.as_deref().into_iter().flat_map(weir_sql::earlier_rules).collect();
-        let planner = &Self { restored_rules, ..self.clone() };
+        let planner = &Self { restored_rules, continued_uids: held.uids(), ..self.clone() };
         let fresh_rules: BTreeMap<_, _> = weir_sql::earlier_rules(&fresh.1).collect();
         let keeps_dialects = planner.restored_rules.iter().any(|(table, rules)| fresh_rules.get(table) != Some(rules));
         if !uid_aliases.is_empty() || computes_windows || keeps_dialects {
@@ -327,6 +330,7 @@ impl Planner {
             joins,
             sizes,
             uid_aliases,
+            continued_uids: self.continued_uids.clone(),
             file_schemas: schemas.clone(),
             ..PlanContext::default()
         };
@@ -610,7 +614,7 @@ pub(crate) async fn plan_restore(
     let restoring = restore::identified(restoring, &held, node).await?;
     let restoring = judged(node, store, restoring, (request, reach), planned.claim_mode, &graph).await?;
     let mut plan = restore::planned(store, &restoring, held, &graph, sources).await?.plan;
-    plan.warnings.extend(warnings);
+    plan.warnings.extend(planned.warnings.into_iter().chain(warnings));
     let quotas =
         node.read(|Machine(state)| state.check_job_quotas(&request.namespace, &request.owner, &graph.name, &graph));
     plan.refusals.extend(quotas.err());

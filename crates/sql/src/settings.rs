@@ -60,7 +60,9 @@ pub(crate) struct Settings {
     pub(crate) computes_window_keys: bool,
     /// Whether join reordering is disabled.
     pub(crate) keeps_order: bool,
-    /// Whether a restored job chooses its join order like a new job, ignoring the order in its snapshot.
+    /// Whether aggregations are never moved before joins.
+    pub(crate) aggregates_after_joins: bool,
+    /// Whether a job that continues a snapshot or another job plans its joins like a new job.
     pub(crate) plans_anew: bool,
     /// See [`DML_SYNC`].
     pub(crate) is_dml_sync: bool,
@@ -227,6 +229,10 @@ const TEXTS: &[TextKey] = &[
     ("table.optimizer.join-reorder-enabled", "'true' or 'false'", |settings, value| {
         settings.keeps_order = value.eq_ignore_ascii_case("false");
         // Accept any value, for compatibility with scripts from when this option was ignored.
+        Some(())
+    }),
+    ("table.optimizer.aggregate-before-join-enabled", "'true' or 'false'", |settings, value| {
+        settings.aggregates_after_joins = !value.to_lowercase().parse::<bool>().ok()?;
         Some(())
     }),
     (WINDOW_ASSIGNER, "'true' or 'false'", |settings, value| {

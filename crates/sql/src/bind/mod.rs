@@ -23,6 +23,7 @@ mod named_arguments;
 pub(crate) mod navigation;
 mod operators;
 pub(crate) mod over;
+pub(crate) mod partial_results;
 pub(crate) mod postgres;
 mod predicates;
 mod respelled;

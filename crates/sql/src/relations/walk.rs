@@ -49,7 +49,7 @@ impl Rel {
     }
 
     /// Returns whether this relation or one upstream of it satisfies `is_wanted`.
-    fn contains(&self, is_wanted: impl Fn(&Kind) -> bool) -> bool {
+    pub(crate) fn contains(&self, is_wanted: impl Fn(&Kind) -> bool) -> bool {
         let mut seen = HashSet::new();
         let mut waiting = vec![self];
         while let Some(rel) = waiting.pop() {
@@ -199,7 +199,12 @@ impl Call {
         Self { function, argument: Some(argument), distinct: false, filter: None, data_type, nullable: true }
     }
 
-    fn exprs(&self) -> impl Iterator<Item = &Expr> {
+    /// Returns whether the call is `COUNT(*)` without FILTER.
+    pub(crate) fn counts_all_rows(&self) -> bool {
+        self.function == AggregateFunction::Count && self.exprs().next().is_none()
+    }
+
+    pub(crate) fn exprs(&self) -> impl Iterator<Item = &Expr> {
         self.argument.iter().chain(&self.filter)
     }
 

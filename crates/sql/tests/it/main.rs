@@ -7,6 +7,8 @@ mod costs;
 #[cfg(test)]
 mod declarations;
 #[cfg(test)]
+mod early_aggregation;
+#[cfg(test)]
 mod errors;
 #[cfg(test)]
 mod expressions;

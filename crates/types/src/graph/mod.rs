@@ -54,7 +54,7 @@ pub use join::{JoinInput, JoinKind, JoinSpec, TimeBounds};
 pub use options::{CHECKPOINTS_RETAINED_MAX, CheckpointRetention, JobOptions, MiniBatching, TableRows, join_side};
 pub use over::{Frame, OverMode, OverSpec};
 pub use pattern::{PatternCondition, PatternSpec, PatternValue, PatternVariable, SkipTo, ValueOf};
-pub use phases::Phases;
+pub use phases::{Phases, SUMMED_DIGITS_MAX};
 pub use rank::{RankFunction, RankSpec, RowChanges, SortColumn};
 pub use sink::SinkSpec;
 pub use source::{ConnectorSpec, PushedFilter, SourceSpec, WatermarkSpec};

@@ -10,8 +10,8 @@ use super::{
     AggregateFunction, AggregateSpec, GroupAggregateSpec, LocalAggregateSpec, OperatorSpec, Slices, WindowAggregateSpec,
 };
 
-/// The maximum decimal precision for which the sum of a batch fits in 38 digits.
-const SUMMED_DIGITS: u8 = 28;
+/// The maximum decimal precision for which a partial sum, of up to ten billion values, fits in 38 digits.
+pub const SUMMED_DIGITS_MAX: u8 = 28;
 
 /// The two phases of a split aggregation.
 #[derive(Clone, Debug, PartialEq)]
@@ -147,7 +147,7 @@ impl AggregateSpec {
 fn sum_type(data_type: &DataType) -> Option<DataType> {
     match *data_type {
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::Int64 => Some(DataType::Int64),
-        DataType::Decimal128(digits, scale) if digits <= SUMMED_DIGITS => Some(DataType::Decimal128(38, scale)),
+        DataType::Decimal128(digits, scale) if digits <= SUMMED_DIGITS_MAX => Some(DataType::Decimal128(38, scale)),
         _ => None,
     }
 }

@@ -36,6 +36,11 @@ pub(crate) fn without_padding(kind: JoinKind, conditions: &[Expr], width: usize,
     }
 }
 
+/// Returns whether a condition can never be true when all columns that it reads are null.
+pub(crate) fn rejects_null_columns(condition: &Expr) -> bool {
+    rejects_nulls(condition, &Null { columns: &|_| true, knows_functions: true })
+}
+
 /// Returns whether a condition can never be true when all the given columns are null.
 fn rejects_nulls(condition: &Expr, columns: &Null<'_>) -> bool {
     match condition {
