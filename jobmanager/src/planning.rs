@@ -31,7 +31,7 @@ use weir_raft_log::Node;
 use weir_sql::{FileSchemas, Joins, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
-use weir_types::ids::{JobId, OperatorUid, RequestId};
+use weir_types::ids::{JobId, RequestId};
 use weir_types::materialized;
 use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
@@ -84,8 +84,6 @@ pub(crate) struct Planner {
     functions: Option<Arc<FunctionAccess>>,
     /// The materialized tables that have earlier rules in the snapshot that the script restores.
     restored_rules: BTreeMap<String, weir_sql::Rules>,
-    /// See [`PlanContext::continued_uids`].
-    continued_uids: BTreeSet<OperatorUid>,
     assumed_tables: assumed_tables::AssumedTables,
 }
 
@@ -104,7 +102,6 @@ impl Planner {
             has_authentication: config.security.is_on(),
             functions: None,
             restored_rules: BTreeMap::new(),
-            continued_uids: BTreeSet::new(),
             assumed_tables: Default::default(),
         })
     }
@@ -210,7 +207,7 @@ impl Planner {
         request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
         let request = &request;
         let restored_rules = held.plan.as_deref().into_iter().flat_map(weir_sql::earlier_rules).collect();
-        let planner = &Self { restored_rules, continued_uids: held.uids(), ..self.clone() };
+        let planner = &Self { restored_rules, ..self.clone() };
         let fresh_rules: BTreeMap<_, _> = weir_sql::earlier_rules(&fresh.1).collect();
         let keeps_dialects = planner.restored_rules.iter().any(|(table, rules)| fresh_rules.get(table) != Some(rules));
         if !uid_aliases.is_empty() || computes_windows || keeps_dialects {
@@ -330,7 +327,6 @@ impl Planner {
             joins,
             sizes,
             uid_aliases,
-            continued_uids: self.continued_uids.clone(),
             file_schemas: schemas.clone(),
             ..PlanContext::default()
         };

@@ -90,8 +90,6 @@ pub struct PlanContext {
     pub sizes: TableRows,
     /// The uids that a restore gives to the operators of tables, keyed by the uids that they have in a new job.
     pub uid_aliases: BTreeMap<OperatorUid, OperatorUid>,
-    /// The uids in the snapshot or the job that the script continues. A join keeps the input whose rows it has stored.
-    pub continued_uids: BTreeSet<OperatorUid>,
     /// The zero-based index of the job to plan if the script has [several](Planned::jobs). With `None`, all are
     /// explained.
     pub job_index: Option<usize>,

@@ -60,9 +60,9 @@ pub(crate) struct Settings {
     pub(crate) computes_window_keys: bool,
     /// Whether join reordering is disabled.
     pub(crate) keeps_order: bool,
-    /// Whether aggregations are never moved before joins.
-    pub(crate) aggregates_after_joins: bool,
-    /// Whether a job that continues a snapshot or another job plans its joins like a new job.
+    /// See [`AGGREGATE_BEFORE_JOIN`].
+    pub(crate) aggregates_before_joins: bool,
+    /// Whether a restored job chooses its join order like a new job, ignoring the order in its snapshot.
     pub(crate) plans_anew: bool,
     /// See [`DML_SYNC`].
     pub(crate) is_dml_sync: bool,
@@ -141,6 +141,9 @@ pub(crate) enum PercentilePushdown {
 /// The option that gives an aggregation with a group per window an operator that assigns the windows, so that an update can
 /// change them. Earlier releases computed their bounds with expressions.
 pub const WINDOW_ASSIGNER: &str = "table.optimizer.window-assigner-enabled";
+
+/// The option that lets a join store partial results instead of the rows that a later operator aggregates.
+const AGGREGATE_BEFORE_JOIN: &str = "table.optimizer.aggregate-before-join-enabled";
 
 /// The option that selects where comparisons with the clock are kept up to date.
 pub const TEMPORAL_FILTERS: &str = "table.exec.temporal-filters";
@@ -231,8 +234,8 @@ const TEXTS: &[TextKey] = &[
         // Accept any value, for compatibility with scripts from when this option was ignored.
         Some(())
     }),
-    ("table.optimizer.aggregate-before-join-enabled", "'true' or 'false'", |settings, value| {
-        settings.aggregates_after_joins = !value.to_lowercase().parse::<bool>().ok()?;
+    (AGGREGATE_BEFORE_JOIN, "'true' or 'false'", |settings, value| {
+        settings.aggregates_before_joins = value.to_lowercase().parse().ok()?;
         Some(())
     }),
     (WINDOW_ASSIGNER, "'true' or 'false'", |settings, value| {
@@ -492,6 +495,12 @@ impl Settings {
             settings.restore = RestoreOptions::default();
         }
         if settings.is_unaligned {
+            // A barrier could overtake the replacement of a partial result, and commit a total that lacks it.
+            if settings.aggregates_before_joins {
+                let message = format!("'{AGGREGATE_BEFORE_JOIN}' cannot be combined with unaligned checkpoints");
+                return Err(Error::invalid(message)
+                    .with_hint("Disable that option, or 'execution.checkpointing.unaligned.enabled'."));
+            }
             settings.options.set_unaligned_after_ms(settings.aligned_timeout_ms);
         }
         let most = settings.options.parallelism;

@@ -218,8 +218,7 @@ impl Planner {
             return planned.update.ok_or_else(|| Error::unavailable("the database has changed again"));
         }
         resyncs::check_none_pending(job)?;
-        let continued_uids = job.graph.operators.iter().filter_map(|operator| operator.uid.clone()).collect();
-        let planner = Self { continued_uids, ..self.for_caller(scope) };
+        let planner = self.for_caller(scope);
         let (mut script, cause) = if request.rollback {
             (Box::pin(NewScript::previous(&order)).await?, VersionCause::Rollback)
         } else {
@@ -430,7 +429,7 @@ impl Planner {
             let mut request = request.clone();
             request.options.extend([rule.option()]);
             let earlier = self.plan_with(&request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
-            let uids = &self.continued_uids;
+            let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
             let continued = |planned: &Planned| {
                 let operators = planned.graph.iter().flat_map(|graph| &graph.operators);
                 let kept = operators.filter(|operator| operator.uid.as_ref().is_some_and(|uid| uids.contains(uid)));

@@ -128,8 +128,8 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
         let with_rule: Vec<_> = compatible.map(|rules| [rules.as_slice(), &[rule]].concat()).collect();
         rule_sets.extend(with_rule);
     }
-    // The first variant differs from the fresh plan in what it knows of the snapshot, which affects only joins.
-    let tried = usize::from(!fresh.0.keeps_joins);
+    let has_same_sizes = fresh.1.options.table_rows() == held.manifest.table_rows;
+    let tried = usize::from(has_same_sizes || !fresh.0.keeps_joins);
     let mut least = misfit(&fresh.1);
     let mut best = fresh;
     let earlier: Vec<_> =
@@ -143,7 +143,7 @@ pub(crate) async fn fitted<Planning: Future<Output = Result<Planned>>>(
         let Ok(mut planned) = plan(options, joins.clone()).await else { continue };
         let Some((misfit, graph)) = planned.graph.take().map(|graph| (misfit(&graph), graph)) else { continue };
         if misfit < least {
-            let keeps_joins = *joins != Joins::Anew || rules.is_empty();
+            let keeps_joins = *joins != Joins::Anew || (!has_same_sizes && rules.is_empty());
             planned.warnings.extend(keeps_joins.then(|| KEPT_JOINS.to_owned()));
             planned.warnings.extend(rules.iter().map(|rule| rule.warning()));
             (least, best) = (misfit, (planned, graph));

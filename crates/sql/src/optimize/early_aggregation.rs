@@ -2,12 +2,13 @@
 //! partial results for each customer instead of every order, and a change of a customer joins with that row alone.
 //!
 //! An input is aggregated by its join keys if the aggregate calls read only that input, and nothing else reads its other
-//! columns. That preserves the result for any data. Two further conditions concern the cost and the kinds of changes:
+//! columns. That preserves the result for any data. It pays if many rows share each key, which is assumed if the other input
+//! is unique on the join keys and this one is not.
 //!
-//! - The other input is unique on the join keys and this one is not, so many rows probably share each key.
-//! - An input of the join is updating already. Otherwise, the partial results would introduce retractions.
+//! The rule looks only at an aggregation and its inputs, so that editing another statement or a setting keeps its state. Other
+//! consumers of a join therefore get a join of their own.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::prelude::Expr;
@@ -17,36 +18,27 @@ use weir_types::graph::TableRows;
 
 use super::conditions::{is_exact, is_movable};
 use super::facts::{Columns, Facts, uncast};
-use super::shared_relations;
 use crate::bind::partial_results::PartialResults;
 use crate::relations::join::{self, nulls::rejects_null_columns};
-use crate::relations::{Call, Column, Join, Kind, Rel, Role, column, column_index, columns_of, substitute};
+use crate::relations::{Call, Column, Join, Kind, Rel, Role, column, columns_of, substitute};
+use crate::tables::Catalog;
 
 /// The `STATE_UID` of an early aggregation, which keeps it from taking the uid of an equal aggregation of the script.
 const UID_HINT: &str = "$before join";
 
-/// Returns the relations with early aggregations, or `None` if they have no suitable join.
-pub(crate) fn aggregate_before_joins(rels: &[Arc<Rel>]) -> Result<Option<Vec<Arc<Rel>>>> {
-    // A TTL removes single rows from a join, which a partial result cannot imitate.
-    let has_ttl = |kind: &Kind| match kind {
-        Kind::Join(join) => join.ttls_ms != [None; 2],
-        kind => matches!(kind, Kind::StateTtl { .. }),
-    };
-    if rels.iter().any(|rel| rel.contains(has_ttl)) {
-        return Ok(None);
-    }
+const NOT_MOVED: &str = "an aggregation cannot run before its join, which therefore stores all rows; see \"Aggregation \
+     before a join\" in the manual for the conditions";
+
+/// Returns the relations with early aggregations, and warns of the aggregations that stay after a join.
+pub(crate) fn aggregate_before_joins(rels: &[Arc<Rel>], catalog: &Catalog) -> Result<Vec<Arc<Rel>>> {
     let sizes = TableRows::new();
-    let shared = shared_relations(rels.iter().collect());
-    let mut rewriter = Rewriter { facts: Facts::new(&sizes), shared, done: HashMap::new() };
-    let rewritten = rels.iter().map(|rel| rewriter.rewrite(rel)).collect::<Result<Vec<_>>>()?;
-    let is_unchanged = rels.iter().zip(&rewritten).all(|(old, new)| Arc::ptr_eq(old, new));
-    Ok((!is_unchanged).then_some(rewritten))
+    let mut rewriter = Rewriter { catalog, facts: Facts::new(&sizes), done: HashMap::new() };
+    rels.iter().map(|rel| rewriter.rewrite(rel)).collect()
 }
 
 struct Rewriter<'a> {
+    catalog: &'a Catalog,
     facts: Facts<'a>,
-    /// Relations with several consumers, which need their rows as they are.
-    shared: HashSet<*const Rel>,
     done: HashMap<*const Rel, Arc<Rel>>,
 }
 
@@ -80,17 +72,18 @@ impl Rewriter<'_> {
         }
         let inputs = rel.inputs().into_iter().map(|input| self.rewrite(input)).collect::<Result<_>>()?;
         let current = rel.over(inputs);
-        let rewritten = self.split_aggregation(&current)?.unwrap_or(current);
-        if self.shared.contains(&Arc::as_ptr(rel)) {
-            self.shared.insert(Arc::as_ptr(&rewritten));
+        let split = self.split_aggregation(&current)?;
+        if split.is_none() && aggregates_join(&current) {
+            self.catalog.remark(NOT_MOVED.to_owned());
         }
+        let rewritten = split.unwrap_or(current);
         self.done.insert(Arc::as_ptr(rel), Arc::clone(&rewritten));
         Ok(rewritten)
     }
 
     /// Turns a group aggregate into one that merges partial results.
     fn split_aggregation(&mut self, rel: &Rel) -> Result<Option<Arc<Rel>>> {
-        let Kind::Group { input, keys, sets, calls, hint: None, window_end: None, on_empty } = &rel.kind else {
+        let Kind::Group { input, keys, sets, calls, hint, window_end: None, on_empty } = &rel.kind else {
             return Ok(None);
         };
         if calls.is_empty() || !keys.iter().all(is_movable) {
@@ -106,7 +99,7 @@ impl Rewriter<'_> {
         let results = (0..keys.len()).map(column).chain(partial.final_results(&columns)?);
         let keys = keys.iter().map(|key| demand.rewrite(key)).collect();
         let sets = sets.clone();
-        let kind = Kind::Group { input, keys, sets, calls, hint: None, window_end: None, on_empty: *on_empty };
+        let kind = Kind::Group { input, keys, sets, calls, hint: hint.clone(), window_end: None, on_empty: *on_empty };
         Ok(Some(Arc::new(Rel { kind, columns }).project(results.zip(rel.columns.iter().cloned()))))
     }
 
@@ -114,14 +107,14 @@ impl Rewriter<'_> {
     fn push_down(&mut self, rel: &Arc<Rel>, demand: &Demand) -> Option<Arc<Rel>> {
         budget::check();
         // The calls will also see the rows that a join or a filter removes.
-        if self.shared.contains(&Arc::as_ptr(rel)) || !demand.calls.iter().flat_map(Call::exprs).all(is_movable) {
+        if !demand.calls.iter().flat_map(Call::exprs).all(is_movable) {
             return None;
         }
         match &rel.kind {
             Kind::Calc { input, predicate, exprs } => {
                 self.through_calc(rel, (input, predicate.as_ref(), exprs), demand)
             }
-            Kind::Join(join) if join.bounds.is_none() && join.hint.is_none() => {
+            Kind::Join(join) if join.bounds.is_none() => {
                 let sides = 0..if join.kind.is_filter() { 1 } else { 2 };
                 let is_pure = rel.exprs().into_iter().all(is_movable);
                 sides.filter(|_| is_pure).find_map(|side| self.through_join(join, side, demand))
@@ -180,21 +173,17 @@ impl Rewriter<'_> {
             && demand.calls.iter().flat_map(Call::exprs).all(is_movable)
             && is_unique[1 - side]
             && !is_unique[side]
-            && inputs.into_iter().any(|input| self.is_updating(input))
     }
+}
 
-    /// Returns whether a relation is known to retract rows.
-    fn is_updating(&mut self, rel: &Arc<Rel>) -> bool {
-        match &rel.kind {
-            Kind::Calc { input, .. } => self.is_updating(input),
-            // This includes the latest rows of an upsert table.
-            Kind::Rank { input, ranking } => {
-                let is_window = |key: &Expr| column_index(key).is_some_and(|at| input.columns[at].role.is_of_window());
-                ranking.order.first().is_some_and(|sort| sort.descending) && !ranking.keys.iter().any(is_window)
-            }
-            _ => self.facts.of(rel).changes,
-        }
+/// Returns whether a relation applies aggregate functions to the result of a regular join.
+fn aggregates_join(rel: &Rel) -> bool {
+    let Kind::Group { input, calls, window_end: None, .. } = &rel.kind else { return false };
+    let mut below = input;
+    while let Kind::Calc { input, .. } | Kind::StateTtl { input, .. } = &below.kind {
+        below = input;
     }
+    !calls.is_empty() && matches!(&below.kind, Kind::Join(join) if join.bounds.is_none())
 }
 
 /// Translates a demand on a join into one on its input `side`. Returns `None` if the calls need more than that input's rows.

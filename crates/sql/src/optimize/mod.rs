@@ -1,5 +1,5 @@
-//! The optimiser. It pushes filters towards the sources, extracts join keys from conditions, and orders joins. A separate
-//! pass then moves aggregations before joins.
+//! The optimiser. It pushes filters towards the sources, extracts join keys from conditions, and orders joins. On
+//! request, a separate pass then moves aggregations before joins.
 //!
 //! Every rule preserves results, including late rows and failures, so expressions that can fail or are volatile are not
 //! moved. A relation that no rule changes keeps its identity, so its consumers still share it.
@@ -72,13 +72,22 @@ impl<'a> Optimizer<'a> {
         reorders: bool,
         written: &[&Arc<Rel>],
     ) -> Self {
+        let mut seen = HashSet::new();
+        let mut shared = HashSet::new();
+        let mut waiting = written.to_vec();
+        while let Some(rel) = waiting.pop() {
+            match seen.insert(Arc::as_ptr(rel)) {
+                true => waiting.extend(rel.inputs()),
+                false => drop(shared.insert(Arc::as_ptr(rel))),
+            }
+        }
         Self {
             catalog,
             joins,
             reorders,
             facts: Facts::new(sizes),
             has_chosen: false,
-            shared: shared_relations(written.to_vec()),
+            shared,
             shares_upserts: false,
             done: HashMap::new(),
             staying: HashMap::new(),
@@ -126,19 +135,6 @@ impl<'a> Optimizer<'a> {
         self.done.insert(asked, (Arc::clone(rel), done.clone()));
         Ok(done)
     }
-}
-
-/// Returns the relations with several consumers, among the `waiting` ones and their inputs.
-fn shared_relations(mut waiting: Vec<&Arc<Rel>>) -> HashSet<*const Rel> {
-    let mut seen = HashSet::new();
-    let mut shared = HashSet::new();
-    while let Some(rel) = waiting.pop() {
-        match seen.insert(Arc::as_ptr(rel)) {
-            true => waiting.extend(rel.inputs()),
-            false => drop(shared.insert(Arc::as_ptr(rel))),
-        }
-    }
-    shared
 }
 
 fn left_over(filters: Vec<Expr>, taken: &[bool]) -> impl Iterator<Item = Expr> {

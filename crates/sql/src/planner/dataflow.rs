@@ -1,16 +1,14 @@
 //! Optimises and lowers bound writes. The writes of a job are lowered together, but the tables of a group one at a time.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use weir_types::Result;
 use weir_types::graph::{JobOptions, TableRows};
-use weir_types::ids::OperatorUid;
 
 use super::jobs::UID_ALIAS;
 use super::{Planner, Write, batch, functions};
 use crate::lower::{DeadLetterSink, LoweredJob, Lowering, Node, NodeKind, assign_state_ttls, changelog};
-use crate::optimize::{Joins, Optimizer, aggregate_before_joins};
+use crate::optimize::{Optimizer, aggregate_before_joins};
 use crate::query::with_rows_for_empty_inputs;
 use crate::relations::Rel;
 use crate::settings::Settings;
@@ -26,11 +24,6 @@ pub(super) struct Dataflow {
 }
 
 impl Dataflow {
-    /// Returns those of `uids` that the operators have.
-    fn uids_among(&self, uids: &BTreeSet<OperatorUid>) -> BTreeSet<&OperatorUid> {
-        self.lowered.nodes.iter().filter_map(|node| node.uid.as_ref()).filter(|uid| uids.contains(*uid)).collect()
-    }
-
     /// Adds a table to a group.
     fn link(&mut self, table: Self) {
         let Self { lowered, options, reasons, dead_letter_sinks } = table;
@@ -93,62 +86,16 @@ impl Planner<'_> {
             Optimizer::new(&self.catalog, (&self.context.joins, sizes), !settings.keeps_order, &written)
                 .with_shared_upserts(table_id.is_some());
         let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
+        let rels = if settings.aggregates_before_joins { aggregate_before_joins(&rels, &self.catalog)? } else { rels };
         if table_id.is_none() {
             self.weighed.borrow_mut().extend(optimizer.weighed());
         }
-        let lower = |rels: &[Arc<Rel>]| self.lower_writes(writes, rels, settings, (table_id.clone(), sizes));
-        let expires_state = settings.options.state_ttl_ms > 0 || settings.frees_passed_keys;
-        if settings.aggregates_after_joins || expires_state || is_batch || self.context.joins == Joins::AsWritten {
-            return lower(&rels);
-        }
-        match aggregate_before_joins(&rels)? {
-            Some(early) => self.early_or_late(settings, || lower(&early), || lower(&rels)),
-            None => lower(&rels),
-        }
-    }
-
-    /// Returns the plan that aggregates before joins, unless the plan that aggregates after them is safer or keeps more
-    /// state. The choice is made for each table of a group, so that editing one table does not affect another.
-    fn early_or_late(
-        &self,
-        settings: &Settings,
-        lower_early: impl FnOnce() -> Result<Dataflow>,
-        lower_late: impl FnOnce() -> Result<Dataflow>,
-    ) -> Result<Dataflow> {
-        let remarks = &self.catalog.remarks;
-        let earlier_remarks = remarks.borrow().clone();
-        let late = lower_late()?;
-        let late_remarks = remarks.replace(earlier_remarks);
-        let keeps_less_state = |early: &Dataflow| {
-            let [of_early, of_late] = [early, &late].map(|plan| plan.uids_among(&self.context.continued_uids));
-            !settings.plans_anew && of_early.is_subset(&of_late) && of_early != of_late
-        };
-        let adds_warning = || remarks.borrow().iter().any(|remark| !late_remarks.contains(remark));
-        // An early aggregation needs complete and deterministic retractions, which the join may not have needed.
-        match lower_early() {
-            Ok(early) if !adds_warning() && !keeps_less_state(&early) => Ok(early),
-            _ => {
-                remarks.replace(late_remarks);
-                Ok(late)
-            }
-        }
-    }
-
-    /// Lowers `rels`, which are the optimised queries of `writes`.
-    fn lower_writes(
-        &self,
-        writes: &[Write],
-        rels: &[Arc<Rel>],
-        settings: &Settings,
-        (table_id, sizes): (Option<String>, &TableRows),
-    ) -> Result<Dataflow> {
-        let is_batch = batch::is_batch_job(writes)?;
         let mut lowering = Lowering::new(&self.catalog, &settings.options.local_time_zone)
             .with_uid_aliases(&self.context.uid_aliases)
             .with_batch_mode(is_batch)
             .with_table_id(table_id)
             .with_early_results(settings.emits_early() && !is_batch);
-        for (write, rel) in writes.iter().zip(rels) {
+        for (write, rel) in writes.iter().zip(&rels) {
             lowering.insert(&write.table, rel, write.at)?;
         }
         let dead_letter_sinks = lowering.dead_letter_sinks()?;

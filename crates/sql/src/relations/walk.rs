@@ -49,7 +49,7 @@ impl Rel {
     }
 
     /// Returns whether this relation or one upstream of it satisfies `is_wanted`.
-    pub(crate) fn contains(&self, is_wanted: impl Fn(&Kind) -> bool) -> bool {
+    fn contains(&self, is_wanted: impl Fn(&Kind) -> bool) -> bool {
         let mut seen = HashSet::new();
         let mut waiting = vec![self];
         while let Some(rel) = waiting.pop() {

@@ -129,6 +129,8 @@ choices! {
     Encoding { Json: 2, JsonSchema: 1, Protobuf: 1, }
     /// The system that has the table of [`Input::Lookup`].
     Lookups { Database: 1, Http: 1, }
+    /// With `BeforeJoin`, the rows of [`Input::ScanJoin`] are aggregated before the join if the calls allow it.
+    Aggregation { AsWritten: 1, BeforeJoin: 2, }
 }
 
 macro_rules! setup {
@@ -205,6 +207,7 @@ setup! {
     conversion: Conversion,
     encoding: Encoding,
     lookups: Lookups,
+    aggregation: Aggregation,
 }
 
 impl Setup {
@@ -250,7 +253,10 @@ impl Setup {
         };
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
         let has_defaults = is_default(&settings) && is_default(&(self.watermarks, self.bad_input, self.mini_batches));
-        let settings_fit = self.settings == Settings::Custom || has_defaults;
+        let may_aggregate_early = (self.settings, self.barriers) == (Settings::Custom, Barriers::Aligned)
+            && (self.input, self.operation) == (Input::ScanJoin, Operation::Group);
+        let settings_fit = (self.settings == Settings::Custom || has_defaults)
+            && (is_default(&self.aggregation) || may_aggregate_early);
         let can_grow = self.source == Source::Kafka && self.layout == Layout::UnevenPartitions;
         let time_fits = (self.partitions == Partitions::Fixed || can_grow)
             && (self.uses_event_time() || is_default(&(self.partitions, self.watermarks)));

@@ -6,8 +6,8 @@ use crate::model::data::WATERMARK_DELAY;
 use crate::model::job::Job;
 use crate::model::query::{Dialect, views};
 use crate::model::setup::{
-    Aggregates, BadInput, Barriers, Checkpoints, Function, Input, Interval, Materialized, MiniBatches, Restarts, Setup,
-    SinkMode, Ttl, Watermarks,
+    Aggregates, Aggregation, BadInput, Barriers, Checkpoints, Function, Input, Interval, Materialized, MiniBatches,
+    Restarts, Setup, SinkMode, Ttl, Watermarks,
 };
 
 /// The stream that receives dead letters.
@@ -123,6 +123,7 @@ fn settings(setup: &Setup) -> Vec<String> {
         (setup.mini_batches == MiniBatches::Fixed, "table.exec.mini-batch.enabled", "true"),
         (setup.mini_batches == MiniBatches::Fixed, "table.exec.mini-batch.allow-latency", "2 s"),
         (setup.mini_batches == MiniBatches::Fixed, "table.exec.mini-batch.size", "5000"),
+        (setup.aggregation == Aggregation::BeforeJoin, "table.optimizer.aggregate-before-join-enabled", "true"),
         (setup.ttl == Ttl::Week, "table.exec.state.ttl", "7 d"),
         (setup.ttl == Ttl::Month, "table.exec.state.ttl", "30 d"),
         (setup.watermarks == Watermarks::IdleTimeout, "table.exec.source.idle-timeout", "500 ms"),

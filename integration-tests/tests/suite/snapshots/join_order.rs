@@ -131,44 +131,9 @@ async fn a_changed_filter_keeps_the_join_order_of_a_restored_job_unless_replanne
         plan["dropped"].as_array().expect("a list").len()
     };
     assert_eq!(dropped(&after), 0);
+    let shown = cluster.weir(&["run", "--plan", "-s", &savepoint, &cluster.write("job.sql", &after)]).stdout;
+    assert!(shown.contains("Warning: the job keeps the join plan of its snapshot"), "{shown}");
     assert_eq!(dropped(&format!("SET 'execution.state-recovery.joins' = 'PLAN_ANEW'; {after}")), 2);
     second_half(&cluster, &after, &savepoint).await;
     assert_eq!(changed(&cluster, Answers::new()), answers(ROWS));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_job_that_aggregates_after_its_join_keeps_that_state_in_an_update_and_a_restore() {
-    let script = |factor: u64| {
-        let (declarations, _) = SCRIPT.split_once("INSERT").expect("a statement");
-        format!(
-            "{declarations} INSERT INTO answers SELECT 1, latest.b, SUM(t.id) * {factor}
-             FROM t JOIN (SELECT MOD(id, 7) AS k, MAX(b) AS b FROM t GROUP BY MOD(id, 7)) AS latest ON t.a = latest.k
-             GROUP BY latest.b"
-        )
-    };
-    let cluster = cluster();
-    let disabled = "SET 'table.optimizer.aggregate-before-join-enabled' = 'false';";
-    let job = submit(&cluster, &format!("{disabled} {}", script(1)), &["-p", "2"]);
-    has_read(&cluster, &job, HALF).await;
-    let edited = cluster.write("edited.sql", &script(2));
-    let ran = cluster.weir(&["update", &job, &edited]);
-    assert!(
-        ran.code == 0 && ran.stdout.contains("kept") && !ran.stdout.contains("rebuilt"),
-        "{}{}",
-        ran.stdout,
-        ran.stderr
-    );
-    let savepoint = cluster.weir_json(&["stop", &job])["directory"].as_str().expect("a directory").to_owned();
-    // The warning shows that a new job would aggregate before the join.
-    let ran = cluster.weir(&["run", "--plan", "-s", &savepoint, &edited]);
-    assert!(ran.code == 0 && ran.stdout.contains("keeps the join plan"), "{}{}", ran.stdout, ran.stderr);
-    second_half(&cluster, &script(2), &savepoint).await;
-
-    let mut sums = BTreeMap::<u64, u64>::new();
-    for [id, a, _] in (0..ROWS).map(row).filter(|[_, a, _]| *a < 7) {
-        let latest = (0..ROWS).map(row).filter(|[id, ..]| id % 7 == a).map(|[.., b]| b).max().expect("a row");
-        *sums.entry(latest).or_default() += 2 * id;
-    }
-    let expected = sums.into_iter().map(|(b, sum)| ([1, b, sum].map(Some), 1)).collect();
-    assert_eq!(changed(&cluster, Answers::new()), expected);
 }
