@@ -173,6 +173,8 @@ async fn compare_within(subject: &Subject, query: &str, seed: u64, limits: Optio
     let mut changes =
         Changes::new(subject, seed + 1000, 1 + random.below(3), [60, 400, 5000][random.below(3) as usize]);
     let memory = [0, 0, 150_000][seed as usize % 3];
+    // The limit of a key derives from the memory budget, so a TaskManager never rejects a key that it need not spill.
+    let limits = limits.map(|limits| Limits { key: limits.key.max(memory as usize), ..limits });
     let mut now_ms = START_MS;
     let mut watermark = Watermark::MIN;
     subject.set_clock(now_ms);
