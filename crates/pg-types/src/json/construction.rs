@@ -22,6 +22,19 @@ pub struct Members {
     pub has_unique_keys: bool,
 }
 
+impl Members {
+    /// Returns whether an object omits the member whose value is the argument at `index`. A `jsonb` object does not tell JSON's
+    /// `null` from NULL.
+    fn omits(self, call: &Call<'_>, index: usize) -> bool {
+        let is_json_null = match call.get(index) {
+            Datum::Jsonb(json) => matches!(**json, Json::Null),
+            Datum::Text(text) => *call.type_of(index) == Type::JSON && text.trim_ascii() == "null",
+            _ => false,
+        };
+        self.skips_nulls && (call.get(index).is_null() || (is_json_null && *call.result_type == Type::JSONB))
+    }
+}
+
 pub(super) fn register(registry: &mut Registry) {
     for (prefix, json) in [("json", JSON), ("jsonb", JSONB)] {
         registry.scalar(&format!("to_{prefix}"), &[Param::AnyElement], json, convert);
@@ -283,7 +296,7 @@ fn build_object(call: &Call<'_>, members: Members) -> Result<Datum> {
         positions.clone().try_for_each(|index| keys.add(call, index))?;
         keys.check()?;
     }
-    let kept: Vec<usize> = positions.filter(|index| !members.skips_nulls || !call.get(index + 1).is_null()).collect();
+    let kept: Vec<usize> = positions.filter(|index| !members.omits(call, index + 1)).collect();
     build(call, &|writer| writer.list(["{", ", ", "}"], kept.len(), &|writer, index| writer.member(call, kept[index])))
 }
 
@@ -334,8 +347,10 @@ impl Accumulator for Collection {
             [Datum::Null, _] => check_key(call, 0)?,
             _ => {}
         }
-        if self.members.skips_nulls && call.arguments.last().is_some_and(Datum::is_null) {
-            return Ok(());
+        match call.arguments {
+            [Datum::Null] | [_, Datum::Null] if self.members.skips_nulls => return Ok(()),
+            [_, _] if self.members.omits(call, 1) => return check_key(call, 0),
+            _ => {}
         }
         if !self.parts.is_empty() {
             self.parts.push_str(if is_composite(call.get(0)) { ", \n " } else { ", " });

@@ -169,8 +169,13 @@ fn overloads_are_chosen_as_in_postgresql() {
             for data_type in types.iter_mut().filter(|_| replacements > 0) {
                 *data_type = if choices.below(2) == 0 { choices.among(&others).into() } else { data_type.clone() };
             }
-            // PostgreSQL also has an overload for network addresses, which makes this call ambiguous.
-            if &*function.name == "trunc" && types == [Type::UNKNOWN] {
+            // PostgreSQL also has overloads for network addresses and bit strings, which Weir lacks. They make these calls ambiguous.
+            let is_ambiguous = match &*function.name {
+                "trunc" => types == [Type::UNKNOWN],
+                "bit_count" | "get_bit" | "set_bit" => types[0] == Type::UNKNOWN,
+                _ => false,
+            };
+            if is_ambiguous {
                 continue;
             }
             let resolution = resolve::overload(&function.name, registry().overloads(&function.name), &types);

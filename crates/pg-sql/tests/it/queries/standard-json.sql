@@ -28,6 +28,7 @@ SELECT json_object('a': 1, 'b': NULL ABSENT ON NULL RETURNING jsonb), json_objec
 SELECT json_object(key VALUE value), json_object(key: value WITH UNIQUE KEYS), json_object('{a}', '{1}') FROM json_each('{"a": 1}')
 SELECT json_array(1, NULL NULL ON NULL), json_array(1, NULL, true, date '2024-01-01', 1.50)::text, json_array(RETURNING jsonb), json_array('[1]' FORMAT JSON, '[1]')
 SELECT json_object('a': 1, 'a': NULL ABSENT ON NULL WITH UNIQUE KEYS) -- fails
+SELECT json_object('a': 'null'::jsonb, 'b': 1, 'b': ' null'::json ABSENT ON NULL RETURNING jsonb), json_object('a': 'null'::json ABSENT ON NULL), jsonb_object_agg_strict('a', 'null'::jsonb), jsonb_agg_strict('null'::jsonb)
 SELECT json_object('a': 1 RETURNING int) -- fails
 SELECT json_object('a': 1 RETURNING varchar(3)) -- fails
 SELECT json_arrayagg(city ORDER BY id DESC), json_arrayagg(city ORDER BY id NULL ON NULL RETURNING jsonb), json_arrayagg(to_jsonb(id) ORDER BY id) FILTER (WHERE id > 5), json_objectagg(name: city ABSENT ON NULL WITH UNIQUE KEYS RETURNING jsonb) FROM members
