@@ -47,7 +47,8 @@ impl Join {
 
     /// Returns the batch with a retraction of the previous row for each change, and emits the deletes that need no state.
     pub(super) fn match_by_key(&mut self, input: usize, batch: Batch, out: &mut dyn Collector) -> Result<Batch> {
-        let Some(row_key) = &self.plan.rules.inputs[input].row_key else { return Ok(batch) };
+        let rules = &self.plan.rules.inputs[input];
+        let Some(row_key) = &rules.row_key else { return Ok(batch) };
         let batch = batch.normalize_nested()?;
         let SplitRows { keys, values, hashes } = self.plan.inputs[input].split(&batch, self.range)?;
         let row_keys = Packed::new(row_key.iter().map(|column| batch.rows.column(*column)), batch.len())?;
@@ -76,10 +77,17 @@ impl Join {
                 changes.push((op, keyed.current.take().unwrap_or((IN_BATCH, row))));
             }
         }
-        if self.plan.rules.inputs[input].forwards_deletes {
-            // An update whose partner has expired leaves its old result, because a delete would lose the row.
-            let deleted = rows_by_key.values().filter(|keyed| keyed.current.is_none());
-            self.emit_deletes(input, &batch, deleted.filter_map(|keyed| keyed.unmatched_retraction).collect(), out)?;
+        if rules.forwards_deletes {
+            // An update whose partner has expired leaves its old result, because a delete would lose the row. That is possible
+            // only while the consumers can still find this result for the next change.
+            let consumer_keys =
+                Packed::new(rules.consumer_keys.iter().map(|column| batch.rows.column(*column)), batch.len())?;
+            let deleted = rows_by_key.values().filter_map(|keyed| {
+                let old = keyed.unmatched_retraction?;
+                let keeps_keys = |(_, new)| consumer_keys.row(new) == consumer_keys.row(old as usize);
+                (!keyed.current.is_some_and(keeps_keys)).then_some(old)
+            });
+            self.emit_deletes(input, &batch, deleted.collect(), out)?;
         }
         let (ops, picks): (Vec<u8>, Vec<_>) = changes.into_iter().unzip();
         if picks.iter().copied().eq((0..batch.len()).map(|row| (IN_BATCH, row))) {

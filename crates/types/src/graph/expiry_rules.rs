@@ -24,6 +24,10 @@ pub struct InputRules {
     /// Whether a delete is passed on even if the state that it needs has expired. Its other columns are then arbitrary, so
     /// all consumers must delete by key.
     pub forwards_deletes: bool,
+    /// The columns outside the row key by which consumers find a result. If deletes are forwarded, so is the retraction of an
+    /// update that changes one of them.
+    #[serde(default)]
+    pub consumer_keys: Vec<usize>,
 }
 
 /// A key column that never decreases with event time, so that the watermark shows which keys get no more rows.
@@ -65,7 +69,7 @@ impl InputRules {
     /// # Errors
     /// `INVALID_ARGUMENT` if a column does not exist.
     pub fn validate(&self, width: usize) -> Result<()> {
-        match self.row_key.iter().flatten().find(|column| **column >= width) {
+        match self.row_key.iter().flatten().chain(&self.consumer_keys).find(|column| **column >= width) {
             Some(column) => Err(Error::invalid(format!("key column {column} does not exist"))),
             None => Ok(()),
         }

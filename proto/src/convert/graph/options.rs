@@ -70,11 +70,12 @@ impl From<&JobOptions> for pb::JobOptions {
 
 impl From<&ExpiryRules> for pb::ExpiryRules {
     fn from(ExpiryRules { inputs, expires_versions, key_bound }: &ExpiryRules) -> Self {
-        let [left, right] = inputs.each_ref().map(|InputRules { row_key, forwards_deletes }| {
+        let [left, right] = inputs.each_ref().map(|InputRules { row_key, forwards_deletes, consumer_keys }| {
             Some(pb::expiry_rules::Input {
                 has_row_key: row_key.is_some(),
                 row_key: row_key.as_deref().map(columns).unwrap_or_default(),
                 forwards_deletes: *forwards_deletes,
+                consumer_keys: columns(consumer_keys),
             })
         });
         Self {
@@ -90,8 +91,13 @@ impl From<&ExpiryRules> for pb::ExpiryRules {
 impl From<pb::ExpiryRules> for ExpiryRules {
     fn from(pb::ExpiryRules { left, right, expires_versions, bounded_key, key_of_time }: pb::ExpiryRules) -> Self {
         let inputs = [left, right].map(|input| {
-            let pb::expiry_rules::Input { has_row_key, row_key, forwards_deletes } = input.unwrap_or_default();
-            InputRules { row_key: has_row_key.then(|| indices(row_key)), forwards_deletes }
+            let pb::expiry_rules::Input { has_row_key, row_key, forwards_deletes, consumer_keys } =
+                input.unwrap_or_default();
+            InputRules {
+                row_key: has_row_key.then(|| indices(row_key)),
+                forwards_deletes,
+                consumer_keys: indices(consumer_keys),
+            }
         });
         let key_bound = key_of_time.map(|of_time| KeyBound { key: bounded_key as usize, of_time: of_time.into() });
         Self { inputs, expires_versions, key_bound }

@@ -145,7 +145,10 @@ fn graph() -> JobGraph {
             expiry_rules: BTreeMap::from([(
                 "y".to_owned(),
                 ExpiryRules {
-                    inputs: [InputRules { row_key: Some(vec![2]), forwards_deletes: true }, InputRules::default()],
+                    inputs: [
+                        InputRules { row_key: Some(vec![2]), forwards_deletes: true, consumer_keys: vec![0, 3] },
+                        InputRules::default(),
+                    ],
                     expires_versions: true,
                     key_bound: Some(KeyBound { key: 1, of_time: ScalarExpr { bytes: vec![1], text: "t".to_owned() } }),
                 },

@@ -93,9 +93,10 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
             options.state_ttls.entry(join_side(&uid, number)).or_insert(0);
         }
         follows_expiry[index] = !expiring.is_empty() || node.inputs.iter().any(|input| follows_expiry[input.from]);
-        let inputs = [0, 1].map(|number| InputRules {
-            row_key: flow.stored_row_key(node, number),
-            forwards_deletes: forwards_deletes.is_some_and(|forwards| forwards[number]),
+        let inputs = [0, 1].map(|number| {
+            let forwards_deletes = forwards_deletes.is_some_and(|forwards| forwards[number]);
+            let consumer_keys = if forwards_deletes { flow.consumer_keys(index, number) } else { Vec::new() };
+            InputRules { row_key: flow.stored_row_key(node, number), forwards_deletes, consumer_keys }
         });
         if follows_expiry[index] && inputs.iter().any(|rules| *rules != InputRules::default()) {
             options.expiry_rules.entry(uid).or_default().inputs = inputs;
@@ -221,6 +222,19 @@ impl<'a> KeyFlow<'a> {
         });
         // An outer join emits a result for each change anyway.
         is_applied.contains(&true).then(|| [0, 1].map(|number| is_applied[number] && !join.kind.pads(number)))
+    }
+
+    /// Returns the columns of a join's input, besides its row key, whose old values a late change needs to reach its row.
+    fn consumer_keys(&self, index: usize, number: usize) -> Vec<usize> {
+        let node = &self.nodes[index];
+        let NodeKind::Join(join) = &node.kind else { return Vec::new() };
+        let row_key = self.stored_row_key(node, number).unwrap_or_default();
+        let is_needed = |column: &usize| {
+            let is_known = |output: &usize| join.input_column(number, *output).is_some_and(|read| read != *column);
+            let known = (0..join.output.len()).filter(is_known).collect();
+            !self.is_applied(index, &LateChange { known, has_placeholders: false })
+        };
+        (0..join.meanings[number].len()).filter(|column| !row_key.contains(column)).filter(is_needed).collect()
     }
 
     /// Returns whether a late change of a node reaches the right row of every keyed table, and harms no other consumer.
