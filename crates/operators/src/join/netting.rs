@@ -93,14 +93,14 @@ impl Packed {
         &self.bytes[self.starts[row]..self.starts[row + 1]]
     }
 
-    /// Calls `pairs` for each of `rows` with the latest earlier row that is equal and still unpaired. The two become a
-    /// pair if it returns true.
-    fn pair_off(&self, rows: impl Iterator<Item = usize>, mut pairs: impl FnMut(usize, usize) -> bool) {
+    /// Calls `pairs` for each of `rows` with the latest earlier row that is equal and still unpaired, and with whether that is
+    /// the only one. The two become a pair if it returns true.
+    fn pair_off(&self, rows: impl Iterator<Item = usize>, mut pairs: impl FnMut(usize, usize, bool) -> bool) {
         let mut last = HashMap::with_capacity(self.starts.len());
         let mut before = vec![NONE; self.starts.len()];
         for row in rows {
             let last = last.entry(self.row(row)).or_insert(NONE);
-            if *last != NONE && pairs(*last as usize, row) {
+            if *last != NONE && pairs(*last as usize, row, before[*last as usize] == NONE) {
                 *last = before[*last as usize];
             } else {
                 before[row] = std::mem::replace(last, row as u32);
@@ -126,11 +126,13 @@ impl Join {
         }
         let plan = &self.plan;
         let side = &mut self.sides[input];
-        Packed::new(columns.iter(), rows)?.pair_off(0..rows, |first, second| {
-            if comes(first) == comes(second) {
+        Packed::new(columns.iter(), rows)?.pair_off(0..rows, |first, second, is_only| {
+            let has_ttl = side.rows.lifetime_ms().is_some();
+            // If some copies have expired, an earlier retraction may take the last stored one, and the insert must outlive it.
+            if comes(first) == comes(second) || (has_ttl && comes(second) && !is_only) {
                 return false;
             }
-            if keys[first] != NONE && (comes(second) || side.rows.lifetime_ms().is_some()) {
+            if keys[first] != NONE && (comes(second) || has_ttl) {
                 match side.find(values, keys[first], first) {
                     // The retraction may mean this row, which the insert then replaces.
                     Some(slot) => side.renew(slot),
@@ -152,7 +154,7 @@ impl Join {
             };
             let rest = ranges.map(|ranges| packed(&ranges.rest_reads)).transpose()?;
             side.prefetch(values, keys, 0..rows);
-            packed(shown)?.pair_off(counting(), |old, new| {
+            packed(shown)?.pair_off(counting(), |old, new, _| {
                 let replaces = !comes(old) && comes(new);
                 if !replaces || (keys[old] != NONE && side.find(values, keys[old], old).is_none()) {
                     return false;

@@ -131,6 +131,41 @@ async fn expired_rows_are_replaced_and_deleted_by_key() {
 }
 
 #[tokio::test]
+async fn a_deleted_row_does_not_return_from_a_later_join_on_a_column_that_has_changed() {
+    let mut jobs =
+        Jobs::new("SELECT o.*, c.v * p.v FROM orders o JOIN customers c ON o.k = c.id JOIN products p ON o.v = p.id");
+    jobs.write("customers", &[(1, Some([0, 2]))]).await;
+    jobs.set_clock(START_MS + 600);
+    jobs.write("products", &[(3, Some([0, 5])), (4, Some([0, 7]))]).await;
+    jobs.write("orders", &[(0, Some([1, 3]))]).await;
+    assert!(jobs.pipelines.iter().all(|pipeline| pipeline.table.values().eq(["0|1|3|10|"])));
+    // Only the customer has expired when the order gets another product.
+    jobs.set_clock(START_MS + 1200);
+    jobs.write("orders", &[(0, Some([1, 4]))]).await;
+    jobs.write("orders", &[(0, None)]).await;
+    jobs.write("products", &[(3, Some([0, 6]))]).await;
+    for pipeline in &jobs.pipelines {
+        assert_eq!(pipeline.table, BTreeMap::new());
+    }
+}
+
+#[tokio::test]
+async fn an_insert_outlives_the_retractions_of_equal_rows_in_its_batch() {
+    let tables = "CREATE TABLE orders (k BIGINT)
+        WITH ('connector' = 'stream-store', 'stream' = 't/s', 'format' = 'debezium-json');";
+    let query = "SELECT o.k, c.v FROM orders o JOIN c ON o.k = c.k";
+    let mut pipeline = Pipeline::new(&format!("{tables} {TTL}"), query, MEMORY);
+    let changes = [&[RowOp::Insert][..], &[RowOp::Insert], &[RowOp::Delete, RowOp::Delete, RowOp::Insert]];
+    // The first order has expired when both are deleted.
+    for (round, ops) in (0..).zip(changes) {
+        pipeline.subject.set_clock(START_MS + 600 * round);
+        pipeline.change(Some("orders"), ops, |_, _| Some(1)).await;
+    }
+    pipeline.change(Some("c"), &[RowOp::Insert], |_, _| Some(1)).await;
+    assert_eq!(pipeline.results, BTreeMap::from([("1|1|".to_owned(), 1)]));
+}
+
+#[tokio::test]
 async fn state_is_kept_where_a_key_cannot_replace_its_rows() {
     for query in [
         "SELECT id, k, v, 0 FROM upserts WHERE v > 2",
@@ -157,6 +192,25 @@ async fn a_restarted_group_replaces_its_row_in_a_join() {
         pipeline.subject.set_clock(START_MS + 5_000);
         pipeline.insert(&[(1, 12)]).await;
         assert_eq!(Vec::from_iter(pipeline.results.into_keys()), ["10|10|", "12|12|"]);
+    }
+}
+
+#[tokio::test]
+async fn a_partial_result_before_a_join_expires_as_a_whole() {
+    let settings = format!("{TTL} SET 'table.optimizer.aggregate-before-join-enabled' = 'true';");
+    let query = "SELECT c.k, 0, SUM(e.v), 0 FROM events e JOIN customers c ON e.id = c.id GROUP BY c.k";
+    let customer = |_, _: &str| Some(7);
+    for memory in [MEMORY, 1] {
+        let mut pipeline = pipeline(&settings, query, memory);
+        // Later events keep the first one in the total beyond its TTL, until there is a longer pause.
+        for (time_ms, amount, total) in [(0, 1, 1), (600, 10, 11), (1200, 100, 111), (5000, 1000, 1000)] {
+            pipeline.subject.set_clock(START_MS + time_ms);
+            let ops = if time_ms == 0 { &[RowOp::Insert][..] } else { &[RowOp::UpdateBefore, RowOp::UpdateAfter] };
+            pipeline.change(Some("customers"), ops, customer).await;
+            let event = |_, column: &str| Some(if column == "v" { amount } else { 7 });
+            pipeline.change(Some("events"), &[RowOp::Insert], event).await;
+            assert_eq!(Vec::from_iter(pipeline.table.values()), [&format!("7|0|{total}|0|")]);
+        }
     }
 }
 
