@@ -143,7 +143,7 @@ pub(crate) enum PercentilePushdown {
 pub const WINDOW_ASSIGNER: &str = "table.optimizer.window-assigner-enabled";
 
 /// The option that lets a join store partial results instead of the rows that a later operator aggregates.
-const AGGREGATE_BEFORE_JOIN: &str = "table.optimizer.aggregate-before-join-enabled";
+pub(crate) const AGGREGATE_BEFORE_JOIN: &str = "table.optimizer.aggregate-before-join-enabled";
 
 /// The option that selects where comparisons with the clock are kept up to date.
 pub const TEMPORAL_FILTERS: &str = "table.exec.temporal-filters";

@@ -4,12 +4,12 @@ mod key_bounds;
 mod keys;
 
 use datafusion::logical_expr::Expr;
-use weir_types::Result;
 use weir_types::graph::{JobOptions, ScalarExpr, TimeBounds};
+use weir_types::{Error, Result};
 
 use super::materialized_state_uids;
 use super::node::{Node, NodeKind};
-use crate::settings::Settings;
+use crate::settings::{AGGREGATE_BEFORE_JOIN, Settings};
 
 /// The lifetime of state without a TTL.
 const FOREVER: u64 = u64::MAX;
@@ -25,6 +25,11 @@ pub(crate) fn assign_state_ttls(
     encode: Encoder,
 ) -> Result<Vec<String>> {
     let has_ttl = options.state_ttl_ms > 0 || options.state_ttls.values().any(|ttl_ms| *ttl_ms > 0);
+    // A partial result would expire or be counted again as a whole, together with rows that are long part of a total.
+    if has_ttl && settings.aggregates_before_joins {
+        return Err(Error::invalid(format!("'{AGGREGATE_BEFORE_JOIN}' cannot be combined with a state TTL"))
+            .with_hint("Disable that option, or remove 'table.exec.state.ttl' and the STATE_TTL hints."));
+    }
     let warnings = if has_ttl { keys::preserve_keys(nodes, options, !settings.expires_keyed_rows) } else { Vec::new() };
     if settings.frees_passed_keys {
         key_bounds::assign(nodes, options, encode)?;

@@ -26,14 +26,15 @@ use crate::tables::Catalog;
 /// The `STATE_UID` of an early aggregation, which keeps it from taking the uid of an equal aggregation of the script.
 const UID_HINT: &str = "$before join";
 
-const NOT_MOVED: &str = "an aggregation cannot run before its join, which therefore stores all rows; see \"Aggregation \
-     before a join\" in the manual for the conditions";
-
-/// Returns the relations with early aggregations, and warns of the aggregations that stay after a join.
-pub(crate) fn aggregate_before_joins(rels: &[Arc<Rel>], catalog: &Catalog) -> Result<Vec<Arc<Rel>>> {
+/// Returns the queries with early aggregations, and warns of the aggregations that stay after a join. Each query comes with the
+/// name of the table that it writes.
+pub(crate) fn aggregate_before_joins<'q>(
+    queries: impl Iterator<Item = (&'q Arc<Rel>, &'q str)>,
+    catalog: &Catalog,
+) -> Result<Vec<Arc<Rel>>> {
     let sizes = TableRows::new();
     let mut rewriter = Rewriter { catalog, facts: Facts::new(&sizes), done: HashMap::new() };
-    rels.iter().map(|rel| rewriter.rewrite(rel)).collect()
+    queries.map(|(rel, table)| rewriter.rewrite(rel, table)).collect()
 }
 
 struct Rewriter<'a> {
@@ -66,15 +67,18 @@ impl Demand {
 }
 
 impl Rewriter<'_> {
-    fn rewrite(&mut self, rel: &Arc<Rel>) -> Result<Arc<Rel>> {
+    fn rewrite(&mut self, rel: &Arc<Rel>, table: &str) -> Result<Arc<Rel>> {
         if let Some(done) = self.done.get(&Arc::as_ptr(rel)) {
             return Ok(Arc::clone(done));
         }
-        let inputs = rel.inputs().into_iter().map(|input| self.rewrite(input)).collect::<Result<_>>()?;
+        let inputs = rel.inputs().into_iter().map(|input| self.rewrite(input, table)).collect::<Result<_>>()?;
         let current = rel.over(inputs);
         let split = self.split_aggregation(&current)?;
         if split.is_none() && aggregates_join(&current) {
-            self.catalog.remark(NOT_MOVED.to_owned());
+            self.catalog.remark(format!(
+                "an aggregation for the table {table} cannot run before its join, which therefore stores all rows; see \
+                 \"Aggregation before a join\" in the manual for the conditions"
+            ));
         }
         let rewritten = split.unwrap_or(current);
         self.done.insert(Arc::as_ptr(rel), Arc::clone(&rewritten));

@@ -86,7 +86,14 @@ impl Planner<'_> {
             Optimizer::new(&self.catalog, (&self.context.joins, sizes), !settings.keeps_order, &written)
                 .with_shared_upserts(table_id.is_some());
         let rels = written.into_iter().map(|rel| optimizer.optimized(rel)).collect::<Result<Vec<_>>>()?;
-        let rels = if settings.aggregates_before_joins { aggregate_before_joins(&rels, &self.catalog)? } else { rels };
+        let rels = if settings.aggregates_before_joins {
+            aggregate_before_joins(
+                rels.iter().zip(writes.iter().map(|write| write.table.name.as_str())),
+                &self.catalog,
+            )?
+        } else {
+            rels
+        };
         if table_id.is_none() {
             self.weighed.borrow_mut().extend(optimizer.weighed());
         }

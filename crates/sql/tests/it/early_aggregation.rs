@@ -96,7 +96,6 @@ fn settings_and_other_statements_do_not_affect_the_state_of_an_early_aggregation
     };
     let alone = uids("");
     for before in [
-        "SET 'table.exec.state.ttl' = '1 d';",
         "SET 'table.exec.state.watermark-cleanup' = 'true';",
         "INSERT INTO others SELECT * FROM joined;",
         "INSERT INTO others SELECT shop, SUM(n) FROM sale WHERE n > 1 GROUP BY shop;",
@@ -110,4 +109,33 @@ fn unaligned_checkpoints_are_rejected() {
     let unaligned = "SET 'execution.checkpointing.unaligned.enabled' = 'true';";
     let error = planned(&format!("{unaligned} {ENABLED} SELECT COUNT(*) {JOINED}")).map(drop).unwrap_err();
     assert!(error.message.contains("cannot be combined with unaligned checkpoints"), "{error}");
+}
+
+#[test]
+fn a_state_ttl_is_rejected() {
+    for query in [
+        format!("SET 'table.exec.state.ttl' = '1 d'; SELECT COUNT(*) {JOINED}"),
+        format!("SELECT /*+ STATE_TTL('s' = '1 d') */ COUNT(*) {JOINED}"),
+    ] {
+        let error = planned(&format!("{ENABLED} {query}")).map(drop).unwrap_err();
+        assert!(error.message.contains("cannot be combined with a state TTL"), "{error}");
+    }
+}
+
+#[test]
+fn a_warning_names_the_table_of_its_query() {
+    let tables = "CREATE TABLE one (k INT PRIMARY KEY NOT ENFORCED, n INT)
+        WITH ('connector' = 'stream-store', 'stream' = 's/one', 'changelog.mode' = 'upsert');
+        CREATE TABLE two WITH ('stream' = 's/two') LIKE one;";
+    for (setting, query) in [
+        (ENABLED, "SELECT s.n, MAX(s.id) FROM sale s JOIN shop p ON s.shop = p.id AND p.land = # GROUP BY s.n"),
+        ("SET 'table.exec.state.ttl' = '1 d';", "SELECT a.id, b.id FROM shop a JOIN shop b ON a.land = b.land + #"),
+    ] {
+        let inserts =
+            [("one", "1"), ("two", "2")].map(|(table, n)| format!("INSERT INTO {table} {};", query.replace('#', n)));
+        let warnings = planned(&format!("{setting} {tables} {}", inserts.concat())).unwrap().warnings;
+        for table in ["the table one ", "the table two "] {
+            assert!(warnings.iter().any(|warning| warning.contains(table)), "{warnings:?}");
+        }
+    }
 }

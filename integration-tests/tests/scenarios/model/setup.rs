@@ -253,7 +253,8 @@ impl Setup {
         };
         let settings = (self.interval, self.barriers, self.checkpoints, self.memory, self.ttl, self.restarts);
         let has_defaults = is_default(&settings) && is_default(&(self.watermarks, self.bad_input, self.mini_batches));
-        let may_aggregate_early = (self.settings, self.barriers) == (Settings::Custom, Barriers::Aligned)
+        let may_aggregate_early = (self.settings, self.barriers, self.ttl)
+            == (Settings::Custom, Barriers::Aligned, Ttl::None)
             && (self.input, self.operation) == (Input::ScanJoin, Operation::Group);
         let settings_fit = (self.settings == Settings::Custom || has_defaults)
             && (is_default(&self.aggregation) || may_aggregate_early);

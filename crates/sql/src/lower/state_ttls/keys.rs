@@ -83,7 +83,7 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
         };
         if forwards_deletes.is_none() && may_keep_state {
             let has_hint = expiring.iter().any(|state| options.state_ttls.contains_key(state));
-            warnings.push(warning(nodes, index, has_hint));
+            warnings.push(warning(&changelog::name(nodes, index), flow.table_after(index), has_hint));
             if !has_hint {
                 options.state_ttls.extend(expiring.drain(..).map(|state| (state, 0)));
             }
@@ -105,15 +105,15 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
     warnings
 }
 
-fn warning(nodes: &[Node], index: usize, has_hint: bool) -> String {
-    let name = changelog::name(nodes, index);
+fn warning(name: &str, table: Option<&str>, has_hint: bool) -> String {
+    let table = table.map_or_else(|| "a later table".to_owned(), |table| format!("the table {table}"));
     if has_hint {
         return format!(
-            "with the STATE_TTL hint of {name}, a row that changes after it has expired can stay in a table or appear twice"
+            "with the STATE_TTL hint of {name}, a row that changes after it has expired can stay in {table} or appear twice"
         );
     }
     format!(
-        "the TTL does not apply to {name}, because a later table could not replace or delete its expired rows by key; if rows \
+        "the TTL does not apply to {name}, because {table} could not replace or delete its expired rows by key; if rows \
          never change after the TTL, SET '{PRESERVE_KEYS}' = 'false'"
     )
 }
@@ -148,6 +148,16 @@ impl<'a> KeyFlow<'a> {
             }
         }
         Self { nodes, row_keys: RowKeys::of(nodes), targets }
+    }
+
+    /// Returns the name of a table that is the target of a node's rows.
+    fn table_after(&self, index: usize) -> Option<&'a str> {
+        if let NodeKind::Sink(sink) = &self.nodes[index].kind {
+            return Some(&sink.table.name);
+        }
+        let consumers = (index + 1..self.nodes.len())
+            .filter(|later| self.nodes[*later].inputs.iter().any(|input| input.from == index));
+        self.table_after(consumers.max_by_key(|consumer| self.targets[*consumer])?)
     }
 
     /// Returns the key by which a node replaces the stored rows of an input, if it can.
