@@ -87,7 +87,10 @@ impl Join {
         let alone = alone && !is_orphan;
         if plan.kind.is_filter() {
             let passes = (plan.kind == JoinKind::Semi) == adds;
-            if alone && (passes || !bounded) {
+            // An update of the left row may have left its old result, because the right row had expired by then.
+            let may_have_result =
+                before == 0 && !adds && plan.kind == JoinKind::Semi && plan.rules.inputs[0].forwards_deletes;
+            if (alone && (passes || !bounded)) || may_have_result {
                 emitted.push(passes, NONE, slot);
             }
             if alone && plan.forgets_matched() {

@@ -133,6 +133,8 @@ pub struct Join {
     tally: Option<Tally>,
     /// See [`RefreshRole::has_expiring_consumer`].
     has_expiring_consumer: bool,
+    /// See [`RefreshRole::outlives_consumer`].
+    outlives_consumer: [bool; 2],
     /// For each input, whether a row refreshes the stored rows that equal it.
     refreshes_duplicates: [bool; 2],
 }
@@ -171,6 +173,7 @@ impl Join {
             requested_at_ms: None,
             pass: None,
             has_expiring_consumer: false,
+            outlives_consumer: [false; 2],
             refreshes_duplicates: [false; 2],
         })
     }

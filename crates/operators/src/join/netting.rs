@@ -125,11 +125,16 @@ impl Join {
             return Ok(Netted::default());
         }
         let plan = &self.plan;
+        // An insert is emitted even if it equals its retraction, where a consumer may lack the row. A row with a null key is not
+        // stored, so the join cannot tell whether it has ever passed.
+        let outlives_consumer = self.outlives_consumer[input];
+        let may_follow_expiry = plan.has_ttl || plan.rules.inputs[input].row_key.is_some();
+        let is_repeated = |old: usize| outlives_consumer || (may_follow_expiry && keys[old] == NONE);
         let side = &mut self.sides[input];
         Packed::new(columns.iter(), rows)?.pair_off(0..rows, |first, second, is_only| {
             let has_ttl = side.rows.lifetime_ms().is_some();
             // If some copies have expired, an earlier retraction may take the last stored one, and the insert must outlive it.
-            if comes(first) == comes(second) || (has_ttl && comes(second) && !is_only) {
+            if comes(first) == comes(second) || (comes(second) && (is_repeated(first) || (has_ttl && !is_only))) {
                 return false;
             }
             if keys[first] != NONE && (comes(second) || has_ttl) {
@@ -155,7 +160,7 @@ impl Join {
             let rest = ranges.map(|ranges| packed(&ranges.rest_reads)).transpose()?;
             side.prefetch(values, keys, 0..rows);
             packed(shown)?.pair_off(counting(), |old, new, _| {
-                let replaces = !comes(old) && comes(new);
+                let replaces = !comes(old) && comes(new) && !is_repeated(old);
                 if !replaces || (keys[old] != NONE && side.find(values, keys[old], old).is_none()) {
                     return false;
                 }

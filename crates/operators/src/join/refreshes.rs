@@ -16,6 +16,7 @@ use crate::sorted::SplitRows;
 impl Join {
     pub(super) fn prepare_refreshes(&mut self, role: &RefreshRole) {
         self.has_expiring_consumer = role.has_expiring_consumer;
+        self.outlives_consumer = role.outlives_consumer;
         for (input, side) in self.sides.iter_mut().enumerate() {
             // A consumer such as `SELECT DISTINCT` keeps a row until all of its copies are retracted, and the join cannot retract
             // expired ones. Other consumers need every copy, so a repeated row would make their state grow for ever.

@@ -266,6 +266,7 @@ impl Rank {
         let before = before.entry.row;
         let after = after.entry.row;
         let rows = &self.sorted.rows;
-        before == after || (self.changing.is_some() && rows.get(before).content() == rows.get(after).content())
+        let compares_contents = self.changing.is_some() && !self.outlives_consumer;
+        before == after || (compares_contents && rows.get(before).content() == rows.get(after).content())
     }
 }

@@ -99,6 +99,8 @@ pub struct Rank {
     pending: Option<Pending>,
     /// See [`RefreshRole::has_expiring_consumer`].
     has_expiring_consumer: bool,
+    /// See [`RefreshRole::outlives_consumer`].
+    outlives_consumer: bool,
 }
 
 /// Creates the Top-N or deduplication operator for a specification.
@@ -175,6 +177,7 @@ impl Rank {
             emitted: Emitted::new(output, spec.rank_column),
             pending: None,
             has_expiring_consumer: false,
+            outlives_consumer: false,
         })
     }
 }
@@ -351,6 +354,7 @@ impl Keyed for Rank {
 
     fn set_refresh_role(&mut self, role: &RefreshRole) {
         self.has_expiring_consumer = role.has_expiring_consumer;
+        self.outlives_consumer = role.outlives_consumer[0];
         self.sorted.plan.volatile.clone_from(&role.volatile[0]);
     }
 

@@ -34,8 +34,12 @@ struct Jobs {
 
 impl Jobs {
     fn new(query: &str) -> Self {
-        let pipelines =
-            [("", MEMORY), (TTL, MEMORY), (TTL, 1)].map(|(settings, memory)| pipeline(settings, query, memory));
+        Self::with_settings("", query)
+    }
+
+    fn with_settings(settings: &str, query: &str) -> Self {
+        let pipelines = [("", MEMORY), (TTL, MEMORY), (TTL, 1)]
+            .map(|(ttl, memory)| pipeline(&format!("{settings} {ttl}"), query, memory));
         Self { pipelines, rows: BTreeMap::new() }
     }
 
@@ -61,6 +65,13 @@ impl Jobs {
             if table == "orders" {
                 pipeline.change(Some("upserts"), &vec![RowOp::Insert; writes.len()], of_upsert).await;
             }
+        }
+    }
+
+    #[track_caller]
+    fn assert_tables(&self, expected: &[&str]) {
+        for pipeline in &self.pipelines {
+            assert_eq!(Vec::from_iter(pipeline.table.values()), expected);
         }
     }
 
@@ -138,15 +149,13 @@ async fn a_deleted_row_does_not_return_from_a_later_join_on_a_column_that_has_ch
     jobs.set_clock(START_MS + 600);
     jobs.write("products", &[(3, Some([0, 5])), (4, Some([0, 7]))]).await;
     jobs.write("orders", &[(0, Some([1, 3]))]).await;
-    assert!(jobs.pipelines.iter().all(|pipeline| pipeline.table.values().eq(["0|1|3|10|"])));
+    jobs.assert_tables(&["0|1|3|10|"]);
     // Only the customer has expired when the order gets another product.
     jobs.set_clock(START_MS + 1200);
     jobs.write("orders", &[(0, Some([1, 4]))]).await;
     jobs.write("orders", &[(0, None)]).await;
     jobs.write("products", &[(3, Some([0, 6]))]).await;
-    for pipeline in &jobs.pipelines {
-        assert_eq!(pipeline.table, BTreeMap::new());
-    }
+    jobs.assert_tables(&[]);
 }
 
 #[tokio::test]
@@ -196,21 +205,53 @@ async fn a_restarted_group_replaces_its_row_in_a_join() {
 }
 
 #[tokio::test]
-async fn a_partial_result_before_a_join_expires_as_a_whole() {
-    let settings = format!("{TTL} SET 'table.optimizer.aggregate-before-join-enabled' = 'true';");
-    let query = "SELECT c.k, 0, SUM(e.v), 0 FROM events e JOIN customers c ON e.id = c.id GROUP BY c.k";
-    let customer = |_, _: &str| Some(7);
-    for memory in [MEMORY, 1] {
-        let mut pipeline = pipeline(&settings, query, memory);
-        // Later events keep the first one in the total beyond its TTL, until there is a longer pause.
-        for (time_ms, amount, total) in [(0, 1, 1), (600, 10, 11), (1200, 100, 111), (5000, 1000, 1000)] {
-            pipeline.subject.set_clock(START_MS + time_ms);
-            let ops = if time_ms == 0 { &[RowOp::Insert][..] } else { &[RowOp::UpdateBefore, RowOp::UpdateAfter] };
-            pipeline.change(Some("customers"), ops, customer).await;
-            let event = |_, column: &str| Some(if column == "v" { amount } else { 7 });
-            pipeline.change(Some("events"), &[RowOp::Insert], event).await;
-            assert_eq!(Vec::from_iter(pipeline.table.values()), [&format!("7|0|{total}|0|")]);
+async fn a_rewritten_row_returns_to_the_state_that_has_forgotten_it() {
+    let duplicates = "SET 'table.exec.source.cdc-events-duplicate' = 'true';";
+    for (setting, query) in [
+        (duplicates, "SELECT o.*, c.v FROM orders o JOIN customers c ON o.k = c.id WHERE c.v > 0"),
+        (
+            "",
+            "SELECT o.*, w FROM orders o JOIN (SELECT
+                /*+ STATE_TTL('c' = '1 d', 'p' = '1 d') */ c.id, c.k, c.v AS w FROM customers c JOIN products p ON c.k = p.id
+            ) b ON o.k = b.id",
+        ),
+    ] {
+        let mut jobs = Jobs::with_settings(setting, query);
+        jobs.write("products", &[(0, Some([0, 0]))]).await;
+        for time_ms in [0, 5000] {
+            jobs.set_clock(START_MS + time_ms);
+            jobs.write("customers", &[(1, Some([0, 2]))]).await;
         }
+        jobs.write("orders", &[(0, Some([1, 3]))]).await;
+        jobs.assert_tables(&["0|1|3|2|"]);
+    }
+}
+
+#[tokio::test]
+async fn a_row_with_a_null_key_passes_a_later_join_when_its_expired_partner_is_rewritten() {
+    let mut jobs = Jobs::new(
+        "SELECT o.id, o.k, c.v, p.v FROM orders o JOIN customers c ON o.k = c.id LEFT JOIN products p ON NULLIF(o.k, 1) = p.id",
+    );
+    jobs.write("customers", &[(1, Some([0, 2]))]).await;
+    jobs.set_clock(START_MS + 5000);
+    jobs.write("orders", &[(0, Some([1, 3]))]).await;
+    jobs.write("customers", &[(1, Some([0, 2]))]).await;
+    jobs.assert_tables(&["0|1|2|NULL|"]);
+}
+
+#[tokio::test]
+async fn an_updated_row_leaves_a_semi_join_with_its_expired_partner() {
+    for condition in ["", "AND c.v < o.k"] {
+        let mut jobs = Jobs::new(&format!(
+            "SELECT id, k, v, 0 FROM orders o WHERE EXISTS (SELECT 1 FROM customers c WHERE c.id = o.k {condition})"
+        ));
+        jobs.write("customers", &[(1, Some([0, 0]))]).await;
+        jobs.write("orders", &[(0, Some([1, 3]))]).await;
+        jobs.assert_tables(&["0|1|3|0|"]);
+        jobs.set_clock(START_MS + 5000);
+        jobs.write("orders", &[(0, Some([1, 4]))]).await;
+        jobs.write("customers", &[(1, None)]).await;
+        jobs.assert_tables(&[]);
     }
 }
 

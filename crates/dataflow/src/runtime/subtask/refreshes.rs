@@ -36,11 +36,16 @@ pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Result<Opti
         graph.operators.iter().filter(|other| is_distinct(other) && graph.has_ttl(other)).any(feeds_input)
     };
     let volatile = VolatileColumns::of(graph)?;
+    let ttls_ms = graph.input_ttls_ms(operator);
+    let consumer_ttl_ms = consumer_ttl_ms(graph, operator);
+    let outlives = |ttl_ms: u64| consumer_ttl_ms.is_some_and(|consumer_ms| consumer_ms < ttl_ms);
     Ok(Some(RefreshRole {
+        outlives_consumer: ttls_ms.map(|ttl_ms| outlives(ttl_ms.unwrap_or(u64::MAX))),
         has_expiring_consumer: has_expiring_consumer(graph, operator),
         follows_distinct: [0, 1].map(follows_distinct),
         volatile: [0, 1].map(|input| volatile.entering(graph, operator, input).into_iter().collect()),
-        consumers_ignore_duplicates: !outlives_consumer(graph, operator)
+        // A consumer needs a duplicate if its own copy of the row has expired.
+        consumers_ignore_duplicates: !ttls_ms.into_iter().flatten().any(outlives)
             && consumers_ignore_duplicates(graph, operator),
     }))
 }
@@ -104,18 +109,9 @@ impl VolatileColumns {
     }
 }
 
-/// Returns whether an operator downstream has a shorter TTL. It needs a duplicate if its own copy of the row has expired.
-fn outlives_consumer(graph: &JobGraph, producer: &Operator) -> bool {
-    let ttls_ms = |operator: &Operator| {
-        let uid = operator.uid.as_deref().unwrap_or_default();
-        match operator.spec {
-            OperatorSpec::Join(_) => graph.options.join_ttls_ms(uid),
-            _ => [graph.options.state_ttl_ms(uid), None],
-        }
-    };
-    let longest_ms = ttls_ms(producer).into_iter().max().flatten();
-    let consumers = graph.downstream(producer.id).into_iter().filter(|consumer| graph.has_ttl(consumer));
-    consumers.flat_map(ttls_ms).flatten().any(|ttl_ms| Some(ttl_ms) < longest_ms)
+/// Returns the shortest TTL of the operators downstream.
+fn consumer_ttl_ms(graph: &JobGraph, producer: &Operator) -> Option<u64> {
+    graph.downstream(producer.id).into_iter().flat_map(|consumer| graph.input_ttls_ms(consumer)).flatten().min()
 }
 
 /// Returns whether all rows of an operator reach aggregations that ignore duplicates, through operators that treat all
