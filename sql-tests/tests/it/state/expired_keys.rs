@@ -256,6 +256,20 @@ async fn an_updated_row_leaves_a_semi_join_with_its_expired_partner() {
 }
 
 #[tokio::test]
+async fn a_row_counts_its_expired_matches_until_it_changes() {
+    let mut jobs = Jobs::new("SELECT id, k, v, 0 FROM orders o WHERE k IN (SELECT k FROM customers)");
+    jobs.write("customers", &[(1, Some([7, 0])), (2, Some([7, 0]))]).await;
+    jobs.set_clock(START_MS + 600);
+    jobs.write("orders", &[(0, Some([7, 3])), (1, Some([7, 3]))]).await;
+    jobs.set_clock(START_MS + 1200);
+    jobs.write("orders", &[(1, Some([7, 4]))]).await;
+    jobs.write("customers", &[(1, None)]).await;
+    for pipeline in &jobs.pipelines[1..] {
+        assert_eq!(Vec::from_iter(pipeline.table.values()), ["0|7|3|0|"]);
+    }
+}
+
+#[tokio::test]
 async fn the_ranks_of_an_active_key_do_not_shift() {
     for (table, op) in [("a", RowOp::Insert), ("orders", RowOp::UpdateAfter)] {
         let query = format!(
