@@ -359,7 +359,7 @@ pub enum Timing {
 pub struct RefreshRole {
     /// Whether an operator downstream has a TTL, so that rows which are written but not changed must be emitted too.
     pub has_expiring_consumer: bool,
-    /// For each input, whether an operator downstream forgets rows earlier. A refresh could not restore them there, so a row that
+    /// For each input, whether an operator before the next aggregation forgets rows earlier. A refresh could not restore them there, so a row that
     /// replaces an equal one must be emitted as an update.
     pub outlives_consumer: [bool; 2],
     /// For each input, whether it follows a `SELECT DISTINCT` with a TTL. It then has refreshes even if it is insert-only.

@@ -466,6 +466,7 @@ pub(super) fn name(nodes: &[Node], index: usize) -> String {
         NodeKind::Group(group) => {
             format!("GroupAggregate(groupBy=[{}])", columns(&(0..group.keys.len()).collect::<Vec<_>>()))
         }
+        NodeKind::Rank(rank) if rank.is_deduplicate() => format!("Deduplicate(key=[{}])", columns(&rank.keys)),
         NodeKind::Rank(rank) => format!("Rank(partitionBy=[{}])", columns(&rank.keys)),
         NodeKind::Over(over) => format!("OverAggregate(partitionBy=[{}])", columns(&over.keys)),
         NodeKind::Source(table) => format!("TableSourceScan({})", table.name),

@@ -22,8 +22,14 @@ impl OperatorSpec {
 impl JobGraph {
     /// Returns the operators that receive the results of `start`, directly or indirectly, in the order of the graph.
     pub fn downstream(&self, start: OperatorId) -> Vec<&Operator> {
+        self.downstream_until(start, |_| false)
+    }
+
+    /// Like [`JobGraph::downstream`], but each path ends before the first operator for which `is_end` returns true.
+    pub fn downstream_until(&self, start: OperatorId, is_end: fn(&OperatorSpec) -> bool) -> Vec<&Operator> {
         self.reachable(start, |id| {
-            self.outputs(id).filter(|edge| edge.output != Output::DeadLetters).map(|edge| edge.to).collect()
+            let consumers = self.outputs(id).filter(|edge| edge.output != Output::DeadLetters).map(|edge| edge.to);
+            consumers.filter(|to| !self.operator(*to).is_some_and(|consumer| is_end(&consumer.spec))).collect()
         })
     }
 

@@ -270,6 +270,20 @@ async fn a_row_counts_its_expired_matches_until_it_changes() {
 }
 
 #[tokio::test]
+async fn rewritten_rows_leave_the_result_of_an_expired_group() {
+    let mut jobs = Jobs::new(
+        "SELECT k, 0, COUNT(*), SUM(v) FROM (SELECT /*+ STATE_TTL('o' = '1 d', 'c' = '1 d') */ c.k, o.v
+            FROM orders o JOIN customers c ON o.k = c.id) GROUP BY k",
+    );
+    jobs.write("customers", &[(1, Some([7, 0]))]).await;
+    for time_ms in [0, 5000] {
+        jobs.set_clock(START_MS + time_ms);
+        jobs.write("orders", &[(0, Some([1, 10])), (1, Some([1, 20]))]).await;
+        jobs.assert_tables(&["7|0|2|30|"]);
+    }
+}
+
+#[tokio::test]
 async fn the_ranks_of_an_active_key_do_not_shift() {
     for (table, op) in [("a", RowOp::Insert), ("orders", RowOp::UpdateAfter)] {
         let query = format!(

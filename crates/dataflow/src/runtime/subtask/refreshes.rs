@@ -37,15 +37,16 @@ pub(super) fn refresh_role(graph: &JobGraph, operator: &Operator) -> Result<Opti
     };
     let volatile = VolatileColumns::of(graph)?;
     let ttls_ms = graph.input_ttls_ms(operator);
-    let consumer_ttl_ms = consumer_ttl_ms(graph, operator);
-    let outlives = |ttl_ms: u64| consumer_ttl_ms.is_some_and(|consumer_ms| consumer_ms < ttl_ms);
+    let consumers = graph.downstream(operator.id);
+    // An update would not restore an expired group either, but replace its result with that of a single row.
+    let row_consumers = graph.downstream_until(operator.id, |spec| matches!(spec, OperatorSpec::GroupAggregate(_)));
     Ok(Some(RefreshRole {
-        outlives_consumer: ttls_ms.map(|ttl_ms| outlives(ttl_ms.unwrap_or(u64::MAX))),
+        outlives_consumer: ttls_ms.map(|ttl_ms| outlives(graph, ttl_ms.unwrap_or(u64::MAX), &row_consumers)),
         has_expiring_consumer: has_expiring_consumer(graph, operator),
         follows_distinct: [0, 1].map(follows_distinct),
         volatile: [0, 1].map(|input| volatile.entering(graph, operator, input).into_iter().collect()),
         // A consumer needs a duplicate if its own copy of the row has expired.
-        consumers_ignore_duplicates: !ttls_ms.into_iter().flatten().any(outlives)
+        consumers_ignore_duplicates: !ttls_ms.into_iter().flatten().any(|ttl_ms| outlives(graph, ttl_ms, &consumers))
             && consumers_ignore_duplicates(graph, operator),
     }))
 }
@@ -109,9 +110,13 @@ impl VolatileColumns {
     }
 }
 
-/// Returns the shortest TTL of the operators downstream.
-fn consumer_ttl_ms(graph: &JobGraph, producer: &Operator) -> Option<u64> {
-    graph.downstream(producer.id).into_iter().flat_map(|consumer| graph.input_ttls_ms(consumer)).flatten().min()
+/// Returns whether one of `consumers` forgets rows before `ttl_ms` has passed.
+fn outlives(graph: &JobGraph, ttl_ms: u64, consumers: &[&Operator]) -> bool {
+    consumers
+        .iter()
+        .flat_map(|consumer| graph.input_ttls_ms(consumer))
+        .flatten()
+        .any(|consumer_ms| consumer_ms < ttl_ms)
 }
 
 /// Returns whether all rows of an operator reach aggregations that ignore duplicates, through operators that treat all
