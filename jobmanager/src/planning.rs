@@ -31,7 +31,7 @@ use weir_raft_log::Node;
 use weir_sql::{FileSchemas, Joins, PlanContext, PlanStep, Planned};
 use weir_store_client::StoreClient;
 use weir_types::graph::{JobGraph, TableRows};
-use weir_types::ids::{JobId, RequestId};
+use weir_types::ids::{JobId, OperatorUid, RequestId};
 use weir_types::materialized;
 use weir_types::migration::Tolerance;
 use weir_types::quota::or_default;
@@ -84,6 +84,8 @@ pub(crate) struct Planner {
     functions: Option<Arc<FunctionAccess>>,
     /// The materialized tables that have earlier rules in the snapshot that the script restores.
     restored_rules: BTreeMap<String, weir_sql::Rules>,
+    /// See [`PlanContext::expired_operators`].
+    expired_operators: BTreeSet<OperatorUid>,
     assumed_tables: assumed_tables::AssumedTables,
 }
 
@@ -102,6 +104,7 @@ impl Planner {
             has_authentication: config.security.is_on(),
             functions: None,
             restored_rules: BTreeMap::new(),
+            expired_operators: BTreeSet::new(),
             assumed_tables: Default::default(),
         })
     }
@@ -207,10 +210,12 @@ impl Planner {
         request.options.extend(computes_windows.then(|| fit::COMPUTED_WINDOWS.option()));
         let request = &request;
         let restored_rules = held.plan.as_deref().into_iter().flat_map(weir_sql::earlier_rules).collect();
-        let planner = &Self { restored_rules, ..self.clone() };
+        let expired_operators = held.plan.as_ref().map(|old| old.expired_operators()).unwrap_or_default();
+        let lacks_expiry_rules = !fresh.1.allows_for_expired(&expired_operators);
+        let planner = &Self { restored_rules, expired_operators, ..self.clone() };
         let fresh_rules: BTreeMap<_, _> = weir_sql::earlier_rules(&fresh.1).collect();
         let keeps_dialects = planner.restored_rules.iter().any(|(table, rules)| fresh_rules.get(table) != Some(rules));
-        if !uid_aliases.is_empty() || computes_windows || keeps_dialects {
+        if !uid_aliases.is_empty() || computes_windows || keeps_dialects || lacks_expiry_rules {
             let sizes = fresh.1.options.table_rows();
             let mut planned = planner.plan_with(request, Joins::Anew, sizes, uid_aliases.clone(), schemas).await?;
             let graph = planned.graph.take().ok_or_else(|| Error::internal("the script no longer has a job"))?;
@@ -327,6 +332,7 @@ impl Planner {
             joins,
             sizes,
             uid_aliases,
+            expired_operators: self.expired_operators.clone(),
             file_schemas: schemas.clone(),
             ..PlanContext::default()
         };

@@ -90,6 +90,8 @@ pub struct PlanContext {
     pub sizes: TableRows,
     /// The uids that a restore gives to the operators of tables, keyed by the uids that they have in a new job.
     pub uid_aliases: BTreeMap<OperatorUid, OperatorUid>,
+    /// The [expired operators](JobGraph::expired_operators) of the job whose state the new one continues.
+    pub expired_operators: BTreeSet<OperatorUid>,
     /// The zero-based index of the job to plan if the script has [several](Planned::jobs). With `None`, all are
     /// explained.
     pub job_index: Option<usize>,

@@ -5,7 +5,7 @@
 // This is a macro because `concat!` accepts only literals.
 macro_rules! protocol {
     () => {
-        21
+        22
     };
 }
 

@@ -418,17 +418,19 @@ impl Planner {
         rules.retain(|rule| rule.is_candidate(&script.graph, |key| super::mentions_option(request, key)));
         let computes_windows = !super::mentions_option(request, weir_sql::WINDOW_ASSIGNER)
             && needs_computed_windows(&job.graph, &script.graph);
-        if aliases.is_empty() && sizes == script.graph.options.table_rows() && rules.is_empty() && !computes_windows {
+        let planner = &Self { expired_operators: job.graph.expired_operators(), ..self.clone() };
+        let has_rules = rules.is_empty() && script.graph.allows_for_expired(&planner.expired_operators);
+        if aliases.is_empty() && sizes == script.graph.options.table_rows() && has_rules && !computes_windows {
             return Ok((script.graph.clone(), script.explain.clone()));
         }
         let mut request = request.clone();
         request.options.extend(computes_windows.then(|| COMPUTED_WINDOWS.option()));
         let request = &request;
-        let mut planned = self.plan_with(request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
+        let mut planned = planner.plan_with(request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
         for rule in rules {
             let mut request = request.clone();
             request.options.extend([rule.option()]);
-            let earlier = self.plan_with(&request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
+            let earlier = planner.plan_with(&request, Joins::Anew, sizes.clone(), aliases.clone(), schemas).await?;
             let uids: BTreeSet<_> = job.graph.operators.iter().filter_map(|operator| operator.uid.as_ref()).collect();
             let continued = |planned: &Planned| {
                 let operators = planned.graph.iter().flat_map(|graph| &graph.operators);

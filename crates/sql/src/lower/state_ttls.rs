@@ -3,8 +3,11 @@
 mod key_bounds;
 mod keys;
 
+use std::collections::BTreeSet;
+
 use datafusion::logical_expr::Expr;
 use weir_types::graph::{JobOptions, ScalarExpr, TimeBounds};
+use weir_types::ids::OperatorUid;
 use weir_types::{Error, Result};
 
 use super::materialized_state_uids;
@@ -17,11 +20,13 @@ const FOREVER: u64 = u64::MAX;
 /// Encodes an expression whose only column is a time.
 type Encoder = fn(&Expr) -> Result<ScalarExpr>;
 
-/// Adjusts nodes and options to the settings by which state expires, and returns warnings.
+/// Adjusts nodes and options to the settings by which state expires, and returns warnings. The operators in `expired` continue
+/// state that has had a TTL.
 pub(crate) fn assign_state_ttls(
     nodes: &mut [Node],
     options: &mut JobOptions,
     settings: &Settings,
+    expired: &BTreeSet<OperatorUid>,
     encode: Encoder,
 ) -> Result<Vec<String>> {
     let has_ttl = options.state_ttl_ms > 0 || options.state_ttls.values().any(|ttl_ms| *ttl_ms > 0);
@@ -30,7 +35,11 @@ pub(crate) fn assign_state_ttls(
         return Err(Error::invalid(format!("'{AGGREGATE_BEFORE_JOIN}' cannot be combined with a state TTL"))
             .with_hint("Disable that option, or remove 'table.exec.state.ttl' and the STATE_TTL hints."));
     }
-    let warnings = if has_ttl { keys::preserve_keys(nodes, options, !settings.expires_keyed_rows) } else { Vec::new() };
+    let warnings = if has_ttl || !expired.is_empty() {
+        keys::preserve_keys(nodes, options, expired, !settings.expires_keyed_rows)
+    } else {
+        Vec::new()
+    };
     if settings.frees_passed_keys {
         key_bounds::assign(nodes, options, encode)?;
     }

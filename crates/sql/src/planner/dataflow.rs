@@ -127,7 +127,8 @@ impl Planner<'_> {
             batch::adjust_options(&mut options, settings, writes);
         }
         let mut warnings = changelog::infer(nodes, &options)?;
-        warnings.extend(assign_state_ttls(nodes, &mut options, settings, graph::encode_over_clock)?);
+        let expired = &self.context.expired_operators;
+        warnings.extend(assign_state_ttls(nodes, &mut options, settings, expired, graph::encode_over_clock)?);
         warnings.into_iter().for_each(|warning| self.catalog.remark(warning));
         Ok(Dataflow { lowered, options, reasons, dead_letter_sinks })
     }

@@ -1,8 +1,11 @@
 //! The planner's instructions to the operators of a job in which state expires. They do not affect the layout of state.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{JobGraph, Operator, ScalarExpr};
+use crate::ids::OperatorUid;
 use crate::{Error, Result};
 
 /// How an operator frees its state, and how it keeps keys unique although it or an earlier operator forgets rows.
@@ -14,6 +17,9 @@ pub struct ExpiryRules {
     pub expires_versions: bool,
     /// Set if the watermark frees keys.
     pub key_bound: Option<KeyBound>,
+    /// Whether the operator has no TTL, but continues state from which one has removed rows.
+    #[serde(default)]
+    pub had_ttl: bool,
 }
 
 /// The part of [`ExpiryRules`] that concerns one input.
@@ -55,6 +61,21 @@ impl JobGraph {
     /// Returns the shortest TTL of any state of an operator.
     pub fn shortest_ttl_ms(&self, operator: &Operator) -> Option<u64> {
         self.input_ttls_ms(operator).into_iter().flatten().chain(self.version_ttl_ms(operator)).min()
+    }
+
+    /// Returns the operators whose state may lack rows because of a present or a former TTL.
+    pub fn expired_operators(&self) -> BTreeSet<OperatorUid> {
+        let has_expired = |operator: &&Operator| {
+            self.shortest_ttl_ms(operator).is_some() || self.expiry_rules(operator).is_some_and(|rules| rules.had_ttl)
+        };
+        self.operators.iter().filter(has_expired).filter_map(|operator| operator.uid.clone()).collect()
+    }
+
+    /// Returns whether this plan knows of the expired rows in all of its operators among `expired`.
+    pub fn allows_for_expired(&self, expired: &BTreeSet<OperatorUid>) -> bool {
+        let known = self.expired_operators();
+        let mut uids = self.operators.iter().filter_map(|operator| operator.uid.as_ref());
+        uids.all(|uid| known.contains(uid) || !expired.contains(uid))
     }
 
     /// Returns the key column by which the watermark frees an operator's state, if there is one.

@@ -98,6 +98,48 @@ async fn a_longer_ttl_revives_no_spilled_row() {
 }
 
 #[test]
+fn an_expired_row_is_deleted_after_its_ttl_has_been_removed() {
+    let script = "CREATE TABLE orders (id INT PRIMARY KEY NOT ENFORCED, customer INT)
+          WITH ('connector' = 'stream-store', 'stream' = 'test/orders', 'format' = 'debezium-json');
+        CREATE TABLE customers (id INT PRIMARY KEY NOT ENFORCED, tier INT)
+          WITH ('connector' = 'stream-store', 'stream' = 'test/customers', 'format' = 'debezium-json');
+        CREATE MATERIALIZED TABLE joined (PRIMARY KEY (id) NOT ENFORCED)
+          AS SELECT o.id, o.customer, c.tier FROM orders o JOIN customers c ON o.customer = c.id;";
+    let mut cluster = Cluster::start(0, 0);
+    cluster.advance_ttl_clock(Duration::ZERO);
+    cluster.add_task_manager_with("tm-1", 2, &[]);
+    let ids = || cluster.weir(&["sql", "--format", "csv", "-e", "SELECT id FROM joined ORDER BY id"]).stdout;
+    let change = |stream: &str, event: Value| {
+        let file = cluster.write("event.jsonl", &format!("{event}\n"));
+        cluster.weir_json(&["stream", "append", stream, &file, "--create", "1"]);
+    };
+    let delete = |id: u64| change("test/orders", json!({"op": "d", "before": {"id": id, "customer": 7}}));
+    let restore = |job: &str, script: &str| {
+        let savepoint = cluster.weir_json(&["stop", job]);
+        submit(&cluster, script, &["-s", savepoint["id"].as_str().unwrap()])
+    };
+    change("test/customers", json!({"op": "c", "after": {"id": 7, "tier": 0}}));
+    for id in 1..=4 {
+        change("test/orders", json!({"op": "c", "after": {"id": id, "customer": 7}}));
+    }
+    let job = submit(&cluster, &format!("SET 'table.exec.state.ttl' = '1 d'; {script}"), &[]);
+    becomes("id\n1\n2\n3\n4\n", ids);
+    cluster.advance_ttl_clock(2 * DAY);
+
+    let job = restore(&job, script);
+    delete(1);
+    becomes("id\n2\n3\n4\n", ids);
+    // The later plans descend from one that has no TTL.
+    let job = restore(&job, script);
+    delete(2);
+    becomes("id\n3\n4\n", ids);
+    let edited = cluster.write("edited.sql", &format!("SET 'execution.checkpointing.interval' = '500 ms'; {script}"));
+    cluster.weir_json(&["update", &job, &edited]);
+    delete(3);
+    becomes("id\n4\n", ids);
+}
+
+#[test]
 fn temporal_filters_agree_in_every_checkpoint() {
     let cluster = Cluster::start(2, 1);
     append(&cluster, "test/a", &[json!({"sensor": 0, "ms": 0})]);

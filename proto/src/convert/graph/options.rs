@@ -69,7 +69,7 @@ impl From<&JobOptions> for pb::JobOptions {
 }
 
 impl From<&ExpiryRules> for pb::ExpiryRules {
-    fn from(ExpiryRules { inputs, expires_versions, key_bound }: &ExpiryRules) -> Self {
+    fn from(ExpiryRules { inputs, expires_versions, key_bound, had_ttl }: &ExpiryRules) -> Self {
         let [left, right] = inputs.each_ref().map(|InputRules { row_key, forwards_deletes, consumer_keys }| {
             Some(pb::expiry_rules::Input {
                 has_row_key: row_key.is_some(),
@@ -82,6 +82,7 @@ impl From<&ExpiryRules> for pb::ExpiryRules {
             left,
             right,
             expires_versions: *expires_versions,
+            had_ttl: *had_ttl,
             bounded_key: key_bound.as_ref().map_or(0, |bound| column(bound.key)),
             key_of_time: key_bound.as_ref().map(|bound| (&bound.of_time).into()),
         }
@@ -89,7 +90,8 @@ impl From<&ExpiryRules> for pb::ExpiryRules {
 }
 
 impl From<pb::ExpiryRules> for ExpiryRules {
-    fn from(pb::ExpiryRules { left, right, expires_versions, bounded_key, key_of_time }: pb::ExpiryRules) -> Self {
+    fn from(rules: pb::ExpiryRules) -> Self {
+        let pb::ExpiryRules { left, right, expires_versions, bounded_key, key_of_time, had_ttl } = rules;
         let inputs = [left, right].map(|input| {
             let pb::expiry_rules::Input { has_row_key, row_key, forwards_deletes, consumer_keys } =
                 input.unwrap_or_default();
@@ -100,7 +102,7 @@ impl From<pb::ExpiryRules> for ExpiryRules {
             }
         });
         let key_bound = key_of_time.map(|of_time| KeyBound { key: bounded_key as usize, of_time: of_time.into() });
-        Self { inputs, expires_versions, key_bound }
+        Self { inputs, expires_versions, key_bound, had_ttl }
     }
 }
 

@@ -150,6 +150,7 @@ fn graph() -> JobGraph {
                         InputRules::default(),
                     ],
                     expires_versions: true,
+                    had_ttl: true,
                     key_bound: Some(KeyBound { key: 1, of_time: ScalarExpr { bytes: vec![1], text: "t".to_owned() } }),
                 },
             )]),

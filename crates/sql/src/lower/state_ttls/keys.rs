@@ -9,6 +9,7 @@ use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::Expr;
 use weir_types::connector::DELETED_COLUMN;
 use weir_types::graph::{InputRules, JobOptions, RankSpec, RowChanges, join_side};
+use weir_types::ids::OperatorUid;
 
 use crate::lower::changelog::row_keys::{RowKeys, RowOrigin};
 use crate::lower::node::{Input, JoinNode, Node, NodeKind};
@@ -59,7 +60,14 @@ struct KeyFlow<'a> {
 }
 
 /// Makes operators replace and delete rows by key, and removes the TTLs for which that is not enough. Returns warnings.
-pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_state: bool) -> Vec<String> {
+///
+/// The operators in `expired` get these rules even without a TTL, because the rows that they have forgotten can still change.
+pub(super) fn preserve_keys(
+    nodes: &[Node],
+    options: &mut JobOptions,
+    expired: &BTreeSet<OperatorUid>,
+    may_keep_state: bool,
+) -> Vec<String> {
     let flow = KeyFlow::of(nodes);
     let mut warnings = Vec::new();
     let mut follows_expiry = vec![false; nodes.len()];
@@ -72,16 +80,17 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
             _ => Vec::new(),
         };
         expiring.retain(|state| options.state_ttl_ms(state).is_some());
+        let has_expired = expired.contains(&uid);
         let joined_table = flow.table_joined_with_events(index);
         let forwards_deletes = match flow.row_keys.origins[index] {
-            _ if expiring.is_empty() => Some([false; 2]),
+            _ if expiring.is_empty() && !has_expired => Some([false; 2]),
             _ if joined_table.is_some() && flow.targets[index] == Target::KeylessTable => None,
             _ if joined_table.is_some_and(|number| flow.is_keyed_by_input(index, number)) => None,
             RowOrigin::Groups | RowOrigin::Table if flow.targets[index] == Target::KeylessTable => None,
             RowOrigin::Table if flow.targets[index] == Target::KeyedTable => flow.forwarded_deletes(index),
             _ => Some([false; 2]),
         };
-        if forwards_deletes.is_none() && may_keep_state {
+        if forwards_deletes.is_none() && may_keep_state && !expiring.is_empty() {
             let has_hint = expiring.iter().any(|state| options.state_ttls.contains_key(state));
             warnings.push(warning(&changelog::name(nodes, index), flow.table_after(index), has_hint));
             if !has_hint {
@@ -92,7 +101,11 @@ pub(super) fn preserve_keys(nodes: &[Node], options: &mut JobOptions, may_keep_s
         if let Some(number) = joined_table.filter(|_| may_keep_state) {
             options.state_ttls.entry(join_side(&uid, number)).or_insert(0);
         }
-        follows_expiry[index] = !expiring.is_empty() || node.inputs.iter().any(|input| follows_expiry[input.from]);
+        if has_expired && expiring.is_empty() {
+            options.expiry_rules.entry(uid.clone()).or_default().had_ttl = true;
+        }
+        follows_expiry[index] =
+            has_expired || !expiring.is_empty() || node.inputs.iter().any(|input| follows_expiry[input.from]);
         let inputs = [0, 1].map(|number| {
             let forwards_deletes = forwards_deletes.is_some_and(|forwards| forwards[number]);
             let consumer_keys = if forwards_deletes { flow.consumer_keys(index, number) } else { Vec::new() };
