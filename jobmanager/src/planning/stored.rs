@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use weir_connector_kinds::secrets;
 use weir_types::connector::MASK;
-use weir_types::graph::JobGraph;
+use weir_types::graph::{InputRules, JobGraph};
 use weir_types::ids::Parallelism;
 use weir_types::migration::JOB_PARAMETERS;
 use weir_types::transaction::IGNORE_LOST_OUTPUT;
-use weir_types::{Error, Result};
+use weir_types::{Code, Error, Result};
 
 /// The settings that belong to a job, and not to one of its versions.
 const OF_THE_JOB: [&str; 3] = ["pipeline.name", "parallelism.default", "parallelism.min"];
@@ -53,6 +53,37 @@ pub(crate) fn redeployed(graph: &JobGraph, parallelism: Parallelism) -> Result<J
     let mut graph = graph.clone().at_parallelism(parallelism)?;
     graph.options.state_migrations.clear();
     graph.options.holds_input = false;
+    Ok(graph)
+}
+
+/// Lets a stored graph replace and delete by key the rows that have expired in `current`, although it lacks that TTL.
+///
+/// # Errors
+/// `FAILED_PRECONDITION` if the graphs differ in more than their settings, so that only the planner could derive the rules.
+pub(super) fn with_expiry_rules(mut graph: JobGraph, current: &JobGraph) -> Result<JobGraph> {
+    let expired = current.expired_operators();
+    let rules = current.options.expiry_rules.iter().filter(|(_, rules)| rules.inputs != <[InputRules; 2]>::default());
+    if graph.allows_for_expired(&expired) || rules.clone().next().is_none() {
+        return Ok(graph);
+    }
+    if graph.operators != current.operators || graph.edges != current.edges {
+        return Err(Error::new(
+            Code::FailedPrecondition,
+            "the previous version cannot delete the rows that the TTL has removed",
+        )
+        .with_hint("Pass the previous script to `weir update` instead."));
+    }
+    for uid in expired.difference(&graph.expired_operators()) {
+        graph.options.expiry_rules.entry(uid.clone()).or_default().had_ttl = true;
+    }
+    for (uid, rules) in rules {
+        let own = graph.options.expiry_rules.entry(uid.clone()).or_default();
+        for (own, input) in own.inputs.iter_mut().zip(&rules.inputs) {
+            if input.forwards_deletes || *own == InputRules::default() {
+                own.clone_from(input);
+            }
+        }
+    }
     Ok(graph)
 }
 

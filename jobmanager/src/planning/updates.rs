@@ -412,7 +412,8 @@ impl Planner {
         let aliases = weir_migration::continued_tables(&job.graph, &script.graph, &script.identities, tolerance);
         let sizes = job.graph.options.table_rows();
         let Some((request, schemas)) = &script.submission else {
-            return Ok((weir_migration::with_uid_aliases(&script.graph, &aliases), script.explain.clone()));
+            let graph = weir_migration::with_uid_aliases(&script.graph, &aliases);
+            return Ok((stored::with_expiry_rules(graph, &job.graph)?, script.explain.clone()));
         };
         let mut rules = AGGREGATE_RULES.to_vec();
         rules.retain(|rule| rule.is_candidate(&script.graph, |key| super::mentions_option(request, key)));

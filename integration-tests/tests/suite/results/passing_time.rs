@@ -114,23 +114,24 @@ fn an_expired_row_is_deleted_after_its_ttl_has_been_removed() {
         cluster.weir_json(&["stream", "append", stream, &file, "--create", "1"]);
     };
     let delete = |id: u64| change("test/orders", json!({"op": "d", "before": {"id": id, "customer": 7}}));
-    let restore = |job: &str, script: &str| {
-        let savepoint = cluster.weir_json(&["stop", job]);
-        submit(&cluster, script, &["-s", savepoint["id"].as_str().unwrap()])
-    };
     change("test/customers", json!({"op": "c", "after": {"id": 7, "tier": 0}}));
     for id in 1..=4 {
         change("test/orders", json!({"op": "c", "after": {"id": id, "customer": 7}}));
     }
-    let job = submit(&cluster, &format!("SET 'table.exec.state.ttl' = '1 d'; {script}"), &[]);
+    let job = submit(&cluster, script, &[]);
     becomes("id\n1\n2\n3\n4\n", ids);
+    let expiring = cluster.write("expiring.sql", &format!("SET 'table.exec.state.ttl' = '1 d'; {script}"));
+    cluster.weir_json(&["update", &job, &expiring]);
     cluster.advance_ttl_clock(2 * DAY);
+    cluster.weir_json(&["checkpoint", &job]);
+    becomes(true, || cluster.weir(&["job", "show", &job]).stdout.contains("The TTL has removed 5 rows"));
 
-    let job = restore(&job, script);
+    cluster.weir_json(&["update", &job, "--rollback"]);
     delete(1);
     becomes("id\n2\n3\n4\n", ids);
     // The later plans descend from one that has no TTL.
-    let job = restore(&job, script);
+    let savepoint = cluster.weir_json(&["stop", &job]);
+    let job = submit(&cluster, script, &["-s", savepoint["id"].as_str().unwrap()]);
     delete(2);
     becomes("id\n3\n4\n", ids);
     let edited = cluster.write("edited.sql", &format!("SET 'execution.checkpointing.interval' = '500 ms'; {script}"));
