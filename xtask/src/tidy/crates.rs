@@ -235,7 +235,7 @@ const PURE: [&str; 3] = ["weir-types", "weir-connector-kinds", "weir-coordinatio
 
 /// The paths that may use wire types (`pb` of weir-proto): the process boundaries, where messages are sent and
 /// received. All other code uses domain types. Tests are exempt, because they act as the peer.
-const EDGES: [&str; 26] = [
+const EDGES: [&str; 27] = [
     // Clients of a cluster.
     "benches/src/",
     "cli/src/",
@@ -259,6 +259,7 @@ const EDGES: [&str; 26] = [
     "jobmanager/src/access/",
     "jobmanager/src/leader/",
     "jobmanager/src/planning.rs",
+    "jobmanager/src/planning/restores.rs",
     "jobmanager/src/planning/updates.rs",
     // A JobManager and its query server.
     "jobmanager/src/query_server.rs",
