@@ -221,6 +221,15 @@ fn spilled_groups_outlast_an_outage_and_start_again_after_their_ttl() {
 }
 
 #[test]
+fn the_expired_rows_of_a_join_follow_changes_after_an_update_has_removed_the_ttl() {
+    let Some(servers) = Servers::new() else { return };
+    let script = r#"{"seed": 1, "backlog": "Small", "clauses": {"items": [0, 3]},
+        "setup": {"source": "ChangeStream", "input": "LeftJoin", "sink_mode": "Upsert", "settings": "Custom", "ttl": "Week"},
+        "steps": ["ExpireState", {"Update": [[["RemoveTtl", 0]], null]}, {"Feed": ["Medium", "None"]}]}"#;
+    run_script(&servers, script);
+}
+
+#[test]
 fn a_join_whose_keys_exceed_a_quota_follows_changes_through_a_kill_and_an_update() {
     let Some(servers) = Servers::new() else { return };
     let script = r#"{"seed": 1, "backlog": "Medium", "clauses": {"items": [0, 6]},

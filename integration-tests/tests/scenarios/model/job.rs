@@ -34,6 +34,8 @@ choices! {
         /// Addresses the sink's server by another name.
         RenameSinkHost: 4,
         AddTopic: 8,
+        /// Is never drawn, but follows the expiry of all state.
+        RemoveTtl: 0,
     }
     /// An edit that needs past input, although its results are the same if it applies to new rows only.
     FromNowEdit {
@@ -41,6 +43,13 @@ choices! {
         FilterNewRows: 1,
         /// Adds the second table to the input.
         AddOperand: 1,
+    }
+}
+
+impl Edit {
+    /// Returns whether every operator keeps its state, so that the update reads no past input.
+    pub(crate) fn needs_no_input(self) -> bool {
+        matches!(self, Self::RenameTables | Self::RaiseTtl | Self::RemoveTtl)
     }
 }
 
@@ -122,9 +131,7 @@ impl Job {
         let items = clauses.items.len();
         match edit {
             // A sink that is filled from state receives the keys in no particular order.
-            _ if setup.sink_key == SinkKey::Merging && !matches!(edit, Edit::RenameTables | Edit::RaiseTtl) => {
-                return None;
-            }
+            _ if setup.sink_key == SinkKey::Merging && !edit.needs_no_input() => return None,
             // Weir rejects an edit that would leave a gap in the changelog.
             _ if setup.conversion == Conversion::RoundTrip && edit != Edit::RenameTables => return None,
             Edit::RenameTables => new.table_prefix = "renamed_",
@@ -148,6 +155,8 @@ impl Job {
             Edit::ToggleFunction => setup.function = toggled(setup.function, [Function::None, Function::Python]),
             Edit::ChangeParameter if setup.function == Function::Python => new.factor += 1,
             Edit::RaiseTtl if setup.ttl == Ttl::Week => setup.ttl = Ttl::Month,
+            // Without a TTL, an aggregation stores its distinct values in another form, and would have to be rebuilt.
+            Edit::RemoveTtl if !views(self, Dialect::Weir).contains("DISTINCT") => setup.ttl = Ttl::None,
             Edit::AddSink if self.destinations.len() == 1 => new.destinations.push("copies"),
             Edit::MoveSink => new.destinations[0] = toggled(self.destinations[0], ["results", "moved"]),
             Edit::RenameSinkHost if !matches!(setup.sink, Sink::Stream | Sink::Directory) => {
@@ -208,7 +217,7 @@ impl Job {
         let needs_past_changes = self.setup.source.is_database() && self.setup.uses_event_time();
         let is_replayable = !needs_past_changes && self.setup.ttl == Ttl::None && self.setup.input != Input::Lookup;
         match edit {
-            Edit::RenameTables | Edit::RaiseTtl => false,
+            _ if edit.needs_no_input() => false,
             Edit::MoveSink | Edit::RenameSinkHost | Edit::AddTopic | Edit::ChangeParameter => true,
             Edit::ResizeWindow if self.setup.sink_mode == SinkMode::Append => false,
             Edit::ChangeInput if self.setup.uses_event_time() => true,

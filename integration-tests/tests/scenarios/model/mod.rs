@@ -150,6 +150,9 @@ impl Scenario {
         }
         if self.job().has_predictable_expiry() {
             self.steps.extend([Step::ExpireState, Step::feed(random), Step::Restore(Choice::draw(random))]);
+            if random.below(2) == 0 {
+                self.steps.extend([Step::Update(vec![(Edit::RemoveTtl, 0)], None), Step::feed(random)]);
+            }
         }
     }
 

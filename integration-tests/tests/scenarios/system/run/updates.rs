@@ -54,10 +54,9 @@ impl Run<'_> {
 
     /// Accepts the failure of an update to `new` if the manual allows Weir to reject one of the edits.
     fn judge_rejection(&self, failure: Failure, edits: &[(Edit, usize)], new: &Job) -> Result<Effect> {
-        let needs_no_input = |edit| matches!(edit, Edit::RenameTables | Edit::RaiseTtl);
         let replays_lookup = new.setup.input == Input::Lookup;
         let may_reject =
-            |edit| self.job.may_reject(edit) || ((self.has_expired_input || replays_lookup) && !needs_no_input(edit));
+            |edit| self.job.may_reject(edit) || ((self.has_expired_input || replays_lookup) && !edit.needs_no_input());
         let is_second_edit = edits.len() > 1 || !self.history.is_empty();
         let awaits_cut = is_second_edit && AWAITS_CUT.iter().any(|part| failure.detail.contains(part));
         let is_allowed = is_rejection(&failure) && (awaits_cut || edits.iter().any(|(edit, _)| may_reject(*edit)));
