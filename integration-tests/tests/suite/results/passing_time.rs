@@ -97,47 +97,87 @@ async fn a_longer_ttl_revives_no_spilled_row() {
     assert_eq!(found(&cluster), sensors(&[0, 1000]));
 }
 
-#[test]
-fn an_expired_row_is_deleted_after_its_ttl_has_been_removed() {
-    let script = "CREATE TABLE orders (id INT PRIMARY KEY NOT ENFORCED, customer INT)
+/// A job that joins the orders 1 to 4 with their customer. An update has added a TTL, and all rows have expired.
+struct ExpiredOrders {
+    cluster: Cluster,
+    job: String,
+}
+
+impl ExpiredOrders {
+    /// The script of the job's first version.
+    const SCRIPT: &str = "CREATE TABLE orders (id INT PRIMARY KEY NOT ENFORCED, customer INT)
           WITH ('connector' = 'stream-store', 'stream' = 'test/orders', 'format' = 'debezium-json');
         CREATE TABLE customers (id INT PRIMARY KEY NOT ENFORCED, tier INT)
           WITH ('connector' = 'stream-store', 'stream' = 'test/customers', 'format' = 'debezium-json');
         CREATE MATERIALIZED TABLE joined (PRIMARY KEY (id) NOT ENFORCED)
           AS SELECT o.id, o.customer, c.tier FROM orders o JOIN customers c ON o.customer = c.id;";
-    let mut cluster = Cluster::start(0, 0);
-    cluster.advance_ttl_clock(Duration::ZERO);
-    cluster.add_task_manager_with("tm-1", 2, &[]);
-    let ids = || cluster.weir(&["sql", "--format", "csv", "-e", "SELECT id FROM joined ORDER BY id"]).stdout;
-    let change = |stream: &str, event: Value| {
-        let file = cluster.write("event.jsonl", &format!("{event}\n"));
-        cluster.weir_json(&["stream", "append", stream, &file, "--create", "1"]);
-    };
-    let delete = |id: u64| change("test/orders", json!({"op": "d", "before": {"id": id, "customer": 7}}));
-    change("test/customers", json!({"op": "c", "after": {"id": 7, "tier": 0}}));
-    for id in 1..=4 {
-        change("test/orders", json!({"op": "c", "after": {"id": id, "customer": 7}}));
-    }
-    let job = submit(&cluster, script, &[]);
-    becomes("id\n1\n2\n3\n4\n", ids);
-    let expiring = cluster.write("expiring.sql", &format!("SET 'table.exec.state.ttl' = '1 d'; {script}"));
-    cluster.weir_json(&["update", &job, &expiring]);
-    cluster.advance_ttl_clock(2 * DAY);
-    cluster.weir_json(&["checkpoint", &job]);
-    becomes(true, || cluster.weir(&["job", "show", &job]).stdout.contains("The TTL has removed 5 rows"));
 
-    cluster.weir_json(&["update", &job, "--rollback"]);
-    delete(1);
-    becomes("id\n2\n3\n4\n", ids);
+    fn start(second_version: &str, flags: &[&str]) -> Self {
+        let mut cluster = Cluster::start(0, 0);
+        cluster.advance_ttl_clock(Duration::ZERO);
+        cluster.add_task_manager_with("tm-1", 2, &[]);
+        append_change(&cluster, "test/customers", &json!({"op": "c", "after": {"id": 7, "tier": 0}}));
+        for id in 1..=4 {
+            append_change(&cluster, "test/orders", &json!({"op": "c", "after": {"id": id, "customer": 7}}));
+        }
+        let job = submit(&cluster, Self::SCRIPT, &[]);
+        let orders = Self { cluster, job };
+        becomes("id\n1\n2\n3\n4\n", || orders.select("id"));
+        orders.update(&format!("SET 'table.exec.state.ttl' = '1 d'; {second_version}"), flags);
+        let Self { cluster, job } = &orders;
+        cluster.advance_ttl_clock(2 * DAY);
+        cluster.weir_json(&["checkpoint", job]);
+        becomes(true, || cluster.weir(&["job", "show", job]).stdout.contains("The TTL has removed 5 rows"));
+        orders
+    }
+
+    fn update(&self, script: &str, flags: &[&str]) {
+        let file = self.cluster.write("edited.sql", script);
+        self.cluster.weir_json(&[&["update", &self.job, &file], flags].concat());
+    }
+
+    fn delete(&self, id: u64) {
+        append_change(&self.cluster, "test/orders", &json!({"op": "d", "before": {"id": id, "customer": 7}}));
+    }
+
+    fn select(&self, columns: &str) -> String {
+        let query = format!("SELECT {columns} FROM joined ORDER BY id");
+        self.cluster.weir(&["sql", "--format", "csv", "-e", &query]).stdout
+    }
+}
+
+fn append_change(cluster: &Cluster, stream: &str, event: &Value) {
+    let file = cluster.write("event.jsonl", &format!("{event}\n"));
+    cluster.weir_json(&["stream", "append", stream, &file, "--create", "1"]);
+}
+
+#[test]
+fn an_expired_row_is_deleted_after_its_ttl_has_been_removed() {
+    let script = ExpiredOrders::SCRIPT;
+    let mut orders = ExpiredOrders::start(script, &[]);
+    orders.cluster.weir_json(&["update", &orders.job, "--rollback"]);
+    orders.delete(1);
+    becomes("id\n2\n3\n4\n", || orders.select("id"));
     // The later plans descend from one that has no TTL.
-    let savepoint = cluster.weir_json(&["stop", &job]);
-    let job = submit(&cluster, script, &["-s", savepoint["id"].as_str().unwrap()]);
-    delete(2);
-    becomes("id\n3\n4\n", ids);
-    let edited = cluster.write("edited.sql", &format!("SET 'execution.checkpointing.interval' = '500 ms'; {script}"));
-    cluster.weir_json(&["update", &job, &edited]);
-    delete(3);
-    becomes("id\n4\n", ids);
+    let savepoint = orders.cluster.weir_json(&["stop", &orders.job]);
+    orders.job = submit(&orders.cluster, script, &["-s", savepoint["id"].as_str().unwrap()]);
+    orders.delete(2);
+    becomes("id\n3\n4\n", || orders.select("id"));
+    orders.update(&format!("SET 'execution.checkpointing.interval' = '500 ms'; {script}"), &[]);
+    orders.delete(3);
+    becomes("id\n4\n", || orders.select("id"));
+}
+
+#[test]
+fn the_previous_script_reverts_a_ttl_and_an_edit_that_a_rollback_cannot() {
+    let edited = ExpiredOrders::SCRIPT.replace("c.tier FROM", "c.tier + 1 AS tier FROM");
+    let orders = ExpiredOrders::start(&edited, &["--from-now"]);
+    becomes("id,tier\n1,1\n2,1\n3,1\n4,1\n", || orders.select("id, tier"));
+    let rejected = orders.cluster.weir(&["update", &orders.job, "--rollback"]).stderr;
+    assert!(rejected.contains("Pass the previous script to `weir update`"), "{rejected}");
+    orders.update(ExpiredOrders::SCRIPT, &[]);
+    orders.delete(1);
+    becomes("id,tier\n2,0\n3,0\n4,0\n", || orders.select("id, tier"));
 }
 
 #[test]
