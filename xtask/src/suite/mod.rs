@@ -9,7 +9,7 @@ mod report;
 mod selection;
 
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
@@ -48,7 +48,9 @@ pub(crate) fn run(arguments: &[String]) -> Result<()> {
         (EXTERNAL_VARIABLE, if options.all { "fetch" } else { "skip" }.into()),
         ("WEIR_TEST_SIZE", size.into()),
     ];
-    Pool::new(&target, options.jobs, environment)?.run(&tests, |test, result| report.add(&test.id, result))?;
+    // In its full size, the test of 200 views takes half an hour with debug programs on a slow machine.
+    let timeout = Duration::from_mins(if options.full_size { 90 } else { 20 });
+    Pool::new(&target, options.jobs, timeout, environment)?.run(&tests, |test, result| report.add(&test.id, result))?;
     report.conclude(total - tests.len(), started.elapsed())?;
     if options.all && options.filters.is_empty() {
         succeed(cargo().args(["test", "--workspace", "--locked", "--quiet", "--doc"]).args(profile.flags()))?;

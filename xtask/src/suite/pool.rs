@@ -18,8 +18,6 @@ use super::report::{Outcome, TestResult};
 use super::selection::needs_whole_machine;
 use crate::run::write_executable;
 
-/// The time after which a test counts as hung.
-const TIMEOUT: Duration = Duration::from_mins(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
 /// Hides Python until a test has asked for it, so that a missing guard also fails on the machines that have Python.
@@ -31,6 +29,8 @@ exit 1
 pub(super) struct Pool {
     directory: PathBuf,
     jobs: NonZeroUsize,
+    /// The time after which a test counts as hung.
+    timeout: Duration,
     environment: Vec<(&'static str, OsString)>,
 }
 
@@ -42,14 +42,19 @@ struct RunningTest<'a> {
 }
 
 impl Pool {
-    pub(super) fn new(target: &Path, jobs: NonZeroUsize, environment: Vec<(&'static str, OsString)>) -> Result<Self> {
+    pub(super) fn new(
+        target: &Path,
+        jobs: NonZeroUsize,
+        timeout: Duration,
+        environment: Vec<(&'static str, OsString)>,
+    ) -> Result<Self> {
         let directory = target.join("tmp").join(format!("test-run-{}", std::process::id()));
         // An interrupted run may have had the same process id.
         if directory.exists() {
             fs::remove_dir_all(&directory)?;
         }
         fs::create_dir_all(&directory)?;
-        Ok(Self { directory, jobs, environment })
+        Ok(Self { directory, jobs, timeout, environment })
     }
 
     /// Starts the tests in order, and passes each result to `consume` when the test has ended.
@@ -62,7 +67,7 @@ impl Pool {
             }
             thread::sleep(POLL_INTERVAL);
             for index in (0..running.len()).rev() {
-                if let Some(result) = running[index].poll()? {
+                if let Some(result) = running[index].poll(self.timeout)? {
                     consume(running.remove(index).test, result)?;
                 }
             }
@@ -100,9 +105,9 @@ impl Pool {
 
 impl RunningTest<'_> {
     /// Returns the result if the test has ended.
-    fn poll(&mut self) -> Result<Option<TestResult>> {
+    fn poll(&mut self, timeout: Duration) -> Result<Option<TestResult>> {
         let elapsed = self.started.elapsed();
-        if elapsed > TIMEOUT {
+        if elapsed > timeout {
             self.child.kill()?;
         }
         let Some(status) = self.child.try_wait()? else { return Ok(None) };
@@ -128,7 +133,7 @@ mod tests {
     #[test]
     fn only_a_test_that_runs_to_its_end_passes() {
         let target = env::temp_dir().join(format!("weir-pool-{}", std::process::id()));
-        let pool = Pool::new(&target, NonZeroUsize::MIN, Vec::new()).unwrap();
+        let pool = Pool::new(&target, NonZeroUsize::MIN, Duration::MAX, Vec::new()).unwrap();
         let program = target.join("program");
         write_executable(&program, "#!/bin/sh\neval \"$2\" && echo 'test result: ok. 1 passed'\n").unwrap();
         let cases = [
